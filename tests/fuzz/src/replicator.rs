@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::attributes::OperationAttributes;
 use raftlog_application::entry::running_hash;
-use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorRequest};
-use raftlog_history::{LogConfig, OperationRecord, RetentionLimits};
+use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorPlacement, ExecutorRequest};
+use raftlog_history::{OperationRecord, ReplicatorLogConfig, RetentionLimits};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::{
-    FetchId, LogOperation, ReadIndexId, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
+    LogOperation, OperationFetchId, ReadIndexId, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
     ReplicatorCoreEvent, ReplicatorStreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
@@ -76,15 +76,15 @@ pub fn replicator(data: &[u8]) {
 /// Returns the replicator, unless it has stopped.
 pub(crate) fn run(data: &[u8]) -> Option<ReplicatorCore> {
     let disk = MemoryDisk::new(VOLUME_BYTES);
-    let mut fixture =
-        ReplicatorFuzzHarness::open(disk, ExecuteOn::EveryNode).expect("an empty directory can be opened");
+    let mut fixture = ReplicatorFuzzHarness::open(disk, ExecutorPlacement::EveryNode)
+        .expect("an empty directory can be opened");
     for chunk in chunks(data) {
         let execute_on = match chunk.kind & 0x0f {
-            kind::REOPEN => Some(ExecuteOn::EveryNode),
-            kind::REOPEN_ON_LEADER => Some(ExecuteOn::Leader),
+            kind::REOPEN => Some(ExecutorPlacement::EveryNode),
+            kind::REOPEN_ON_LEADER => Some(ExecutorPlacement::Leader),
             kind::STATE => {
                 change_state(&mut fixture.disk, &chunk.bytes)?;
-                return ReplicatorFuzzHarness::open(fixture.disk, ExecuteOn::EveryNode)
+                return ReplicatorFuzzHarness::open(fixture.disk, ExecutorPlacement::EveryNode)
                     .ok()
                     .map(|fixture| fixture.core);
             }
@@ -121,16 +121,16 @@ fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
+fn config(execute_on: ExecutorPlacement) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             segment_bytes: Some(2 << 20),
             retention: RetentionLimits {
                 operations: Some(1_000),
                 age: Some(Duration::from_secs(60)),
                 bytes: None,
             },
-            ..LogConfig::new(1)
+            ..ReplicatorLogConfig::new(1)
         },
         execution: ExecutionConfig {
             execute_on,
@@ -141,7 +141,7 @@ fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
 }
 
 impl ReplicatorFuzzHarness {
-    fn open(mut disk: MemoryDisk, execute_on: ExecuteOn) -> Result<Self, String> {
+    fn open(mut disk: MemoryDisk, execute_on: ExecutorPlacement) -> Result<Self, String> {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         let core = ReplicatorCore::open(config(execute_on), &mut disk, &mut random)
             .map_err(|error| error.to_string())?;
@@ -177,7 +177,7 @@ impl ReplicatorFuzzHarness {
                 let from = at(0).max(1);
                 let to = at(1);
                 let bytes_max = usize::try_from(at(2)).unwrap_or_default();
-                let id = FetchId(self.next_id);
+                let id = OperationFetchId(self.next_id);
                 Some(ReplicatorCoreEvent::Fetch {
                     id,
                     from: OperationIndex(from),

@@ -2,7 +2,7 @@
 
 use raftlog_application::entry::LogEntry;
 use raftlog_core::{NodeConfig, NodeCore, RetainedHistoryStart};
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_planted::without_bug;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
@@ -45,9 +45,9 @@ impl DurableLog {
         disk: &mut MemoryDisk,
         random: &mut ChaCha8Rng,
     ) -> anyhow::Result<Self> {
-        let config = LogConfig {
+        let config = ReplicatorLogConfig {
             retain_all: true,
-            ..LogConfig::new(node)
+            ..ReplicatorLogConfig::new(node)
         };
         let (_, mut log, state) = without_bug(|| raftlog_history::open(&config, disk, random))?;
         let mut found = Self {

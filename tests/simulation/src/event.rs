@@ -11,7 +11,7 @@ use raftlog_core::{
     NodeInput, PeerBootstrapState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
     SubjectLookupResponse,
 };
-use raftlog_history::{CompressionJob, ErasureChunkSearch};
+use raftlog_history::{ChunkCompressionJob, ErasureChunkSearch};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::CopiedOperations;
@@ -78,7 +78,7 @@ pub(crate) enum SimEvent {
     /// A node gets the response to the request with this ID, which is empty after a failure.
     Copied(u64, CopiedOperations),
     /// A replicator's compression ends.
-    Compress(CompressionJob),
+    Compress(ChunkCompressionJob),
     /// A replicator's search for the chunks of erasures ends.
     Search(ErasureChunkSearch),
     /// A client reads.

@@ -4,7 +4,7 @@
 //! hashes before and after it. A block with the data of an erasure does not get here.
 
 use raftlog_application::entry::LogEntry;
-use raftlog_history::{HistoryDirectoryWriter, OfflineHistoryError};
+use raftlog_history::{HistoryDirectoryWriter, OfflineReplicatorLogError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::DiskBackend;
@@ -95,8 +95,8 @@ impl<'a> RestoredChunkWriter<'a> {
     }
 }
 
-impl From<OfflineHistoryError> for ArchiveError {
-    fn from(error: OfflineHistoryError) -> Self {
+impl From<OfflineReplicatorLogError> for ArchiveError {
+    fn from(error: OfflineReplicatorLogError) -> Self {
         Self::permanent(error.to_string())
     }
 }

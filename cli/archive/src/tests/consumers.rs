@@ -164,7 +164,7 @@ fn with_workers() -> StoredConsumers {
     };
     consumer.rows.insert("b".into(), waiting);
     consumer.leases.insert("b".into(), lease);
-    consumer.delay_reduction = Some(stored::PendingDelayReduction {
+    consumer.delay_reduction = Some(stored::PendingDeliveryDelayReduction {
         worker: worker.clone(),
         delay: Duration::ZERO,
     });

@@ -2,7 +2,7 @@
 
 use raftlog_application::replicated_state::ReplicatedStateDecoder;
 use raftlog_core::RetainedHistoryStart;
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_storage::{
     DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, snapshots::SnapshotStore,
 };
@@ -90,9 +90,9 @@ async fn compare(restore: &ArchiveRestore<'_>) -> usize {
         }
     );
 
-    let config = LogConfig {
+    let config = ReplicatorLogConfig {
         retain_all: true,
-        ..LogConfig::new(1)
+        ..ReplicatorLogConfig::new(1)
     };
     let (_, mut log, durable) = raftlog_history::open(&config, &mut replicator, &mut random()).unwrap();
     let history = log

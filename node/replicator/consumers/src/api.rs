@@ -23,7 +23,7 @@ pub struct ConsumerApiCall {
     /// The wall clock.
     pub time: UnixMicros,
     /// If the start of the request is "first" or a time: the result of the driver's search for that index in the log. The driver may leave
-    /// it `None` until the core asks for it with [`CallAdmission::StartNeeded`]. A failed search matters only if the core uses the start.
+    /// it `None` until the core asks for it with [`ConsumerCallAdmission::StartNeeded`]. A failed search matters only if the core uses the start.
     ///
     /// For a redelivery, it is the first index, or a rejection if no member keeps that operation.
     pub start: Option<Result<OperationIndex, ConsumerRejection>>,
@@ -31,7 +31,7 @@ pub struct ConsumerApiCall {
 
 /// Whether the core has accepted a call.
 #[derive(Debug)]
-pub enum CallAdmission {
+pub enum ConsumerCallAdmission {
     /// The call gets exactly one [`ConsumerEffect::Respond`](crate::ConsumerEffect::Respond), unless it is cancelled.
     Accepted,
     /// The core returns the call, and has changed nothing. The driver has to fill in [`ConsumerApiCall::start`], and make the call again.

@@ -49,12 +49,12 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, changed_consumer,
-    start_of,
+    ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerRejection, Request, Response,
+    changed_consumer, start_of,
 };
 use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
-use epoch::ConsumerEpoch;
+use epoch::ConsumerLeaderEpochState;
 pub use filter::matches;
 use log_clock::LogClock;
 pub use read::{
@@ -137,7 +137,7 @@ pub struct ConsumerCore {
     context: ConsumerContext,
     /// The parts of the table that the node has sent so far. The next epoch begins from them.
     loaded: ReplicatedKvTable,
-    epoch: Option<ConsumerEpoch>,
+    epoch: Option<ConsumerLeaderEpochState>,
     /// The process is about to end, so no further epoch begins.
     is_stopping: bool,
 }
@@ -172,7 +172,12 @@ impl ConsumerCore {
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
                 if !self.is_stopping {
-                    self.epoch = Some(ConsumerEpoch::begin(now, number, &table, &mut self.context)?);
+                    self.epoch = Some(ConsumerLeaderEpochState::begin(
+                        now,
+                        number,
+                        &table,
+                        &mut self.context,
+                    )?);
                 }
             }
             (ConsumersControl::LogTime(reported), epoch) => {
@@ -219,24 +224,28 @@ impl ConsumerCore {
             && !self
                 .epoch
                 .as_ref()
-                .is_some_and(ConsumerEpoch::is_storing_last_state)
+                .is_some_and(ConsumerLeaderEpochState::is_storing_last_state)
     }
 
     /// Whether calls are served now.
     pub fn is_serving(&self) -> bool {
-        self.epoch.as_ref().is_some_and(ConsumerEpoch::is_serving)
+        self.epoch
+            .as_ref()
+            .is_some_and(ConsumerLeaderEpochState::is_serving)
     }
 
     /// Whether workers or clients wait for new operations, so that the node should report commits without delay.
     pub fn has_waiting_clients(&self) -> bool {
         self.epoch
             .as_ref()
-            .is_some_and(ConsumerEpoch::has_waiting_clients)
+            .is_some_and(ConsumerLeaderEpochState::has_waiting_clients)
     }
 
     /// The weight of all operations in memory.
     pub fn cached_bytes(&self) -> usize {
-        self.epoch.as_ref().map_or(0, ConsumerEpoch::cached_bytes)
+        self.epoch
+            .as_ref()
+            .map_or(0, ConsumerLeaderEpochState::cached_bytes)
     }
 
     /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
@@ -246,10 +255,15 @@ impl ConsumerCore {
     }
 
     /// Takes the call of a client.
-    pub fn call(&mut self, now: MonotonicTime, id: ConsumerCallId, call: ConsumerApiCall) -> CallAdmission {
+    pub fn call(
+        &mut self,
+        now: MonotonicTime,
+        id: ConsumerCallId,
+        call: ConsumerApiCall,
+    ) -> ConsumerCallAdmission {
         let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
             self.context.respond(id, Err(ConsumerRejection::NotLeading));
-            return CallAdmission::Accepted;
+            return ConsumerCallAdmission::Accepted;
         };
         epoch.call(now, id, call, &mut self.context)
     }
@@ -303,6 +317,6 @@ impl ConsumerCore {
     pub fn deadline(&self) -> MonotonicTime {
         self.epoch
             .as_ref()
-            .map_or(MonotonicTime::NEVER, ConsumerEpoch::deadline)
+            .map_or(MonotonicTime::NEVER, ConsumerLeaderEpochState::deadline)
     }
 }

@@ -13,7 +13,7 @@ const RUN_BYTES_MAX: usize = 1 << 20;
 
 /// Which replicators execute operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ExecuteOn {
+pub enum ExecutorPlacement {
     /// Every replicator executes all operations
     EveryNode,
     /// Only the leader's replicator executes. After a change of leader, the next leader's replicator continues where the log
@@ -21,7 +21,7 @@ pub enum ExecuteOn {
     Leader,
 }
 
-/// Settings of [`ExecutionCore`](crate::ExecutionCore) and [`ParkingCore`](crate::ParkingCore).
+/// Settings of [`ExecutionCore`](crate::ExecutionCore) and [`ParkedOperationsCore`](crate::ParkedOperationsCore).
 #[derive(Debug, Clone)]
 pub struct ExecutionConfig {
     /// The replicator's own node.
@@ -30,7 +30,7 @@ pub struct ExecutionConfig {
     pub executor: ExecutorKind,
     /// Whether every replicator executes, or only the leader's. An executor with its own state always runs
     /// next to every node.
-    pub execute_on: ExecuteOn,
+    pub execute_on: ExecutorPlacement,
     /// The executor parks operations that fail permanently.
     pub parks: bool,
     /// The limit for the weight of outstanding operations. The executor gets another run only if a run of the maximum size would fit. A
@@ -46,7 +46,7 @@ impl ExecutionConfig {
         Self {
             node,
             executor: ExecutorKind::Log,
-            execute_on: ExecuteOn::EveryNode,
+            execute_on: ExecutorPlacement::EveryNode,
             parks: false,
             executing_bytes_max: RUNS_AT_EXECUTOR * RUN_BYTES_MAX,
             executing_operations_max: RUNS_AT_EXECUTOR * RUN_OPERATIONS_MAX,
@@ -55,7 +55,7 @@ impl ExecutionConfig {
 
     /// Whether only the leader's replicator executes.
     pub fn is_on_leader(&self) -> bool {
-        self.execute_on == ExecuteOn::Leader
+        self.execute_on == ExecutorPlacement::Leader
     }
 
     /// Lets the executor have more than this many operations and bytes, so that it can tell when its window holds others back.

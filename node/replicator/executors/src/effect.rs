@@ -1,4 +1,4 @@
-//! The inputs and outputs of [`ExecutionCore`](crate::ExecutionCore) and [`ParkingCore`](crate::ParkingCore).
+//! The inputs and outputs of [`ExecutionCore`](crate::ExecutionCore) and [`ParkedOperationsCore`](crate::ParkedOperationsCore).
 
 use std::fmt;
 
@@ -14,7 +14,8 @@ use raftlog_time::UnixMicros;
 use thiserror::Error;
 
 use crate::scheduler::{
-    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, SchedulerReport, SchedulerTakeover,
+    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
+    ExecutorCommandRejection,
 };
 use crate::snapshot_header::STATE_HEADER_BYTES;
 
@@ -28,7 +29,7 @@ pub enum ExecutionEffect {
     /// Send this request to the executor.
     Request(ExecutorRequest),
     /// Print this line.
-    Notice(ExecutionNotice),
+    Notice(ExecutorDiagnosticEvent),
 }
 
 /// Takes effects in the order in which they arise, among those of the caller.
@@ -53,7 +54,7 @@ impl<E: From<ExecutionEffect>> ExecutionEffectSink for Vec<E> {
 pub enum ExecutorRequest {
     /// Execute these operations, in order and one at a time. [`ExecutorEvent::Executed`]
     /// reports them.
-    Execute(OperationRun),
+    Execute(ExecutorOperationBatch),
     /// Revoke every operation that [`ExecutorRequest::Execute`] handed out and that is not executed: the executor
     /// begins none of them, and aborts the current operation where it can.
     /// [`ExecutorEvent::Released`] follows once it has released all of them.
@@ -61,8 +62,8 @@ pub enum ExecutorRequest {
     /// The executor `http` or `exec` begins an epoch with these parked operations. It precedes the first [`ExecutorRequest::Execute`] of the epoch.
     TakeOver {
         /// The state that earlier epochs have left.
-        takeover: SchedulerTakeover,
-        /// As in [`OperationRun`].
+        takeover: DeliverySchedulerInitialState,
+        /// As in [`ExecutorOperationBatch`].
         leader_term: Option<Term>,
     },
     /// Whether the executor may park further operations.
@@ -113,7 +114,7 @@ pub enum ExecutorEvent {
         through: OperationIndex,
     },
     /// Changes of the parked set, and responses to commands. [`ExecutorEvent::Executed`] follows for the executed index in the report.
-    Report(SchedulerReport),
+    Report(DeliveryProgressReport),
     /// The executor needs these parked operations. [`ExecutorRequest::Loaded`] follows, unless its epoch ends.
     LoadParked(Vec<OperationIndex>),
     /// A command of an administrator. The driver chooses the ID and never reuses it. [`ExecutorRequest::CommandResult`] follows.
@@ -167,7 +168,7 @@ pub enum ExecutorEvent {
 
 /// Operations for the executor, in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationRun {
+pub struct ExecutorOperationBatch {
     /// Never empty.
     pub operations: Vec<LogOperation>,
     /// The term that the node leads, if only the leader's replicator executes. It is sent with every call, so
@@ -243,7 +244,7 @@ pub struct ExecutorStateLostError {
 
 /// Events of execution that are printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExecutionNotice {
+pub enum ExecutorDiagnosticEvent {
     /// The executor's state ends with another operation than the executed index on disk.
     ExecutorResumes {
         /// The replicator's node.
@@ -273,7 +274,7 @@ pub enum ExecutionNotice {
     },
 }
 
-impl fmt::Display for ExecutionNotice {
+impl fmt::Display for ExecutorDiagnosticEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ExecutorResumes { node, after, before } => write!(

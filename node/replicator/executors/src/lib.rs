@@ -5,7 +5,7 @@
 //! | part | decides |
 //! | --- | --- |
 //! | [`ExecutionCore`] | which committed operations the executor gets, and whether this replicator executes at all |
-//! | [`ParkingCore`] | when the operations that were parked, dropped or skipped are durable, and who may learn of them |
+//! | [`ParkedOperationsCore`] | when the operations that were parked, dropped or skipped are durable, and who may learn of them |
 //! | [`scheduler`] | for `http` and `exec`: which operation is attempted when, and what follows a failure |
 //!
 //! The first two belong to the replicator's core, which gives them a view of its log. They return [`ExecutionEffect`]s.
@@ -21,20 +21,23 @@ mod runtime;
 pub mod scheduler;
 mod snapshot_header;
 
-pub use config::{ExecuteOn, ExecutionConfig};
+pub use config::{ExecutionConfig, ExecutorPlacement};
 pub use effect::{
-    ExecutionEffect, ExecutionEffectSink, ExecutionNotice, ExecutorCommandError, ExecutorEvent,
-    ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError, OperationRun, SnapshotToRestore,
+    ExecutionEffect, ExecutionEffectSink, ExecutorCommandError, ExecutorDiagnosticEvent, ExecutorEvent,
+    ExecutorOperationBatch, ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError,
+    SnapshotToRestore,
 };
 pub use execution::ExecutionCore;
 #[cfg(feature = "fuzzing")]
 pub use parking::fuzz as fuzz_parked_file;
 pub use parking::{
-    ListedParkedOperation, PARKING_FILES, ParkedCounts, ParkedPage, ParkingCore, ParkingObstacle,
+    ListedParkedOperation, OperationParkingBlockedReason, PARKING_FILES, ParkedOperationCounts,
+    ParkedOperationsCore, ParkedOperationsPage,
 };
 pub use runtime::{
-    AwaitedResults, DeliveryExecutorConfig, ExecMode, ExecutionCoreAccess, ExecutorConfig, ExecutorFlags,
-    ExecutorHost, ExecutorLogSource, ExecutorRuntime, ExecutorSetup, KnownResultHashes, PendingExecutorQuery,
-    ResultHashCache, SnapshotSpoolFile, has_dead_letters,
+    ApplyResultHashCache, ApplyResultHashesResponse, AwaitedExecutionResults, DeliveryExecutorConfig,
+    ExecMode, ExecutionCoreAccess, ExecutorConfig, ExecutorFlags, ExecutorLogSource,
+    ExecutorProcessResources, ExecutorRuntime, ExecutorSetup, PendingExecutorQuery, SnapshotSpoolFile,
+    has_dead_letters,
 };
 pub use snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};

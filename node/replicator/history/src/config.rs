@@ -9,7 +9,7 @@ use crate::log::retention::RetentionLimits;
 
 /// Settings of a [`ReplicatorLog`](crate::ReplicatorLog).
 #[derive(Debug, Clone)]
-pub struct LogConfig {
+pub struct ReplicatorLogConfig {
     /// The replicator's own node.
     pub node: NodeNumber,
     /// Maximum size of persisted operations that stay in memory, in bytes. Older operations are read back
@@ -17,7 +17,7 @@ pub struct LogConfig {
     pub cache_bytes: usize,
     /// The replicator takes nothing more from the node while this many bytes are not on disk yet.
     pub unpersisted_bytes_max: usize,
-    /// With this many bytes to write, writing does not wait for [`LogConfig::write_delay`].
+    /// With this many bytes to write, writing does not wait for [`ReplicatorLogConfig::write_delay`].
     pub write_bytes: usize,
     /// Maximum delay before the log and the executed index are written. It leaves the disk to the node.
     pub write_delay: Duration,
@@ -45,7 +45,7 @@ pub struct LogConfig {
     pub audit_selectors_max: usize,
 }
 
-impl LogConfig {
+impl ReplicatorLogConfig {
     /// The defaults for the replicator of `node`.
     pub fn new(node: NodeNumber) -> Self {
         Self {

@@ -9,17 +9,17 @@ use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId, WalAppendTicket};
 use thiserror::Error;
 
 use crate::log::chunks::DamagedChunk;
-use crate::log::compression::CompressionJob;
+use crate::log::compression::ChunkCompressionJob;
 use crate::log::erasure::search::ErasureChunkSearch;
 use crate::log::request::DiskReadPurpose;
 
 /// An action for the caller of the log.
 #[derive(Debug)]
-pub enum LogEffect {
+pub enum ReplicatorLogEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(DiskOpId, DiskIoOp),
     /// Run this, and pass the result to [`ReplicatorLog::compressed`](crate::ReplicatorLog::compressed). At most two are pending at a time.
-    Compress(CompressionJob),
+    Compress(ChunkCompressionJob),
     /// Carry this out, and pass the result to [`ReplicatorLog::searched`](crate::ReplicatorLog::searched). Only one is pending at a time.
     Search(ErasureChunkSearch),
     /// Call [`ReplicatorLog::woken`](crate::ReplicatorLog::woken) after this delay. Only one delay is pending at a time.
@@ -32,12 +32,12 @@ pub enum LogEffect {
         total: OperationIndex,
     },
     /// Print this line.
-    Notice(LogNotice),
+    Notice(LogStorageNotice),
 }
 
 /// A result of the disk that the caller of the log has to act on.
 #[derive(Debug)]
-pub enum LogEvent {
+pub enum ReplicatorLogDiskEvent {
     /// Pass this to [`ReplicatorLog::persisted`](crate::ReplicatorLog::persisted).
     Persisted(WalAppendTicket),
     /// The response to a read. It is empty if the first operation was dropped meanwhile.
@@ -49,20 +49,20 @@ pub enum LogEvent {
 }
 
 /// Takes effects in the order in which they arise, among those of the caller.
-pub trait LogEffectSink {
+pub trait ReplicatorLogEffectSink {
     /// Adds an effect.
-    fn push(&mut self, effect: LogEffect);
+    fn push(&mut self, effect: ReplicatorLogEffect);
 }
 
-impl<E: From<LogEffect>> LogEffectSink for Vec<E> {
-    fn push(&mut self, effect: LogEffect) {
+impl<E: From<ReplicatorLogEffect>> ReplicatorLogEffectSink for Vec<E> {
+    fn push(&mut self, effect: ReplicatorLogEffect) {
         Vec::push(self, effect.into());
     }
 }
 
 /// Why a request for operations failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum FetchError {
+pub enum OperationFetchError {
     /// The operations are in a damaged chunk.
     #[error(transparent)]
     Damaged(DamagedChunk),
@@ -84,7 +84,7 @@ pub struct TooManyPendingError(pub usize);
 
 /// Events of the log that are printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LogNotice {
+pub enum LogStorageNotice {
     /// The end of the log was truncated, because the node's log differs there.
     Truncated {
         /// The replicator's node.
@@ -141,7 +141,7 @@ pub enum LogNotice {
     },
 }
 
-impl fmt::Display for LogNotice {
+impl fmt::Display for LogStorageNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { node, from } => {

@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::{DataFileName, DiskBackend, FileSystemDiskBackend, quarantine};
 
-use crate::{ForkExecutionPolicy, HistoryForkPoint, SharedHistoryOutcome, keep_shared, subjects};
+use crate::{HistoryForkPoint, RecoveryReexecutionPolicy, TruncateAtForkOutcome, keep_shared, subjects};
 
-struct ForkMarkerFile {
+struct HistoryForkMarkerFile {
     /// The cluster that the directory belongs to.
     from: ClusterId,
     fork: HistoryForkPoint,
 }
 
-impl ForkMarkerFile {
+impl HistoryForkMarkerFile {
     fn name(&self) -> String {
         let Self { from, fork } = self;
         format!(
@@ -50,13 +50,13 @@ impl ForkMarkerFile {
 /// Has the next start carry out the fork in a directory of the cluster `from`. Files may still be open.
 pub fn record(directory: &Path, from: ClusterId, fork: HistoryForkPoint) -> io::Result<()> {
     forget(directory)?;
-    File::create(directory.join(ForkMarkerFile { from, fork }.name()))?;
+    File::create(directory.join(HistoryForkMarkerFile { from, fork }.name()))?;
     File::open(directory)?.sync_all()
 }
 
 /// Undoes [`record`].
 pub fn forget(directory: &Path) -> io::Result<()> {
-    while let Some(marker) = ForkMarkerFile::find(directory)? {
+    while let Some(marker) = HistoryForkMarkerFile::find(directory)? {
         fs::remove_file(directory.join(marker.name()))?;
     }
     File::open(directory)?.sync_all()
@@ -65,7 +65,7 @@ pub fn forget(directory: &Path) -> io::Result<()> {
 /// Moves all files into a subdirectory if a fork or a [`quarantine`] asks for that, and returns the subdirectory.
 pub fn move_aside(directory: &Path) -> io::Result<Option<PathBuf>> {
     let resumed = quarantine::resume(directory)?;
-    let Some(ForkMarkerFile { from, fork }) = ForkMarkerFile::find(directory)? else {
+    let Some(HistoryForkMarkerFile { from, fork }) = HistoryForkMarkerFile::find(directory)? else {
         return Ok(resumed);
     };
     let name = if directory.join(format!("removed-{from}")).exists() {
@@ -86,8 +86,8 @@ pub fn is_interrupted(directory: &Path) -> io::Result<bool> {
 pub fn complete(
     directory: &Path,
     disk: &mut dyn DiskBackend,
-    executions: ForkExecutionPolicy,
-) -> anyhow::Result<Option<(PathBuf, SharedHistoryOutcome)>> {
+    executions: RecoveryReexecutionPolicy,
+) -> anyhow::Result<Option<(PathBuf, TruncateAtForkOutcome)>> {
     let Some((aside, fork)) = source(directory)? else {
         return Ok(None);
     };
@@ -101,7 +101,7 @@ pub fn complete(
         executions,
         link_chunk,
     )?;
-    if kept != SharedHistoryOutcome::Nothing {
+    if kept != TruncateAtForkOutcome::Nothing {
         // The index drops files that do not match the log, and builds missing files again.
         for name in names(&aside)? {
             if name.starts_with(subjects::files::NAME_PREFIX) {
@@ -121,7 +121,7 @@ fn source(directory: &Path) -> io::Result<Option<(PathBuf, HistoryForkPoint)>> {
         let aside = directory.join(&name);
         if name.starts_with("removed-")
             && aside.is_dir()
-            && let Some(marker) = ForkMarkerFile::find(&aside)?
+            && let Some(marker) = HistoryForkMarkerFile::find(&aside)?
         {
             return Ok(Some((aside, marker.fork)));
         }

@@ -1,7 +1,7 @@
 //! The log of a replicator: its operations in memory and on disk, how far they are committed, and how many are kept.
 //!
-//! The module `log` is pure: no I/O, no clock, no threads. It returns [`LogEffect`]s, and knows nothing of nodes' streams or of executors.
-//! [`open`] recovers a [`ReplicatorLog`] from a data directory, and a [`LogReadView`] is the view for those who must not change it.
+//! The module `log` is pure: no I/O, no clock, no threads. It returns [`ReplicatorLogEffect`]s, and knows nothing of nodes' streams or of executors.
+//! [`open`] recovers a [`ReplicatorLog`] from a data directory, and a [`ReplicatorLogReader`] is the view for those who must not change it.
 //!
 //! The modules [`reader`] and [`subjects`] serve clients. They run on tokio, and see the log only as a [`committed::CommittedLog`].
 
@@ -13,22 +13,25 @@ mod log;
 pub mod reader;
 pub mod subjects;
 
-pub use config::LogConfig;
-pub use effect::{FetchError, LogEffect, LogEffectSink, LogEvent, LogNotice, TooManyPendingError};
-pub use log::ages::CommitTimes;
-pub use log::chain::TimedPosition;
+pub use config::ReplicatorLogConfig;
+pub use effect::{
+    LogStorageNotice, OperationFetchError, ReplicatorLogDiskEvent, ReplicatorLogEffect,
+    ReplicatorLogEffectSink, TooManyPendingError,
+};
+pub use log::ages::CommitTimeIndex;
+pub use log::chain::TimestampedLogPosition;
 pub use log::chunks::{DamagedChunk, ScrubSchedule, StoredChunk, file_of};
 pub use log::compaction::LogCompactionState;
-pub use log::compression::{CompressionJob, CompressionResult};
+pub use log::compression::{ChunkCompressionJob, ChunkCompressionResult};
 pub use log::durable_state::{ReplicatorDurableState, SealedHistoryState};
 pub use log::erasure::audit::ErasureAuditStatus;
 pub use log::erasure::search::ErasureChunkSearch;
-pub use log::identity::{NodePairing, STORE_IDENTITY};
+pub use log::identity::{ReplicatorNodeBinding, STORE_IDENTITY};
 pub use log::offline::{
-    ForkExecutionPolicy, HistoryDirectoryWriter, HistoryForkPoint, OfflineHistory, OfflineHistoryError,
-    SharedHistoryOutcome, keep_shared,
+    HistoryDirectoryWriter, HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError,
+    RecoveryReexecutionPolicy, TruncateAtForkOutcome, keep_shared,
 };
-pub use log::reader::LogReadView;
+pub use log::reader::ReplicatorLogReader;
 pub use log::record::OperationRecord;
 pub use log::recovery::open;
 pub use log::request::DiskReadPurpose;

@@ -1,14 +1,14 @@
 //! Limits and pacing of a replicator.
 
 use raftlog_executors::ExecutionConfig;
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::NodeNumber;
 
 /// Settings of a [`ReplicatorCore`](super::ReplicatorCore).
 #[derive(Debug, Clone)]
 pub struct ReplicatorCoreConfig {
     /// The settings of the log. They name the only node that is accepted.
-    pub log: LogConfig,
+    pub log: ReplicatorLogConfig,
     /// The settings of execution.
     pub execution: ExecutionConfig,
     /// With a log that retains all operations, a new state machine starts from the newest snapshot instead of the first operation.
@@ -25,7 +25,7 @@ impl ReplicatorCoreConfig {
     /// The defaults for the replicator of `node`.
     pub fn new(node: NodeNumber) -> Self {
         Self {
-            log: LogConfig::new(node),
+            log: ReplicatorLogConfig::new(node),
             execution: ExecutionConfig::new(node),
             starts_from_snapshot: false,
             client_port: 0,

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::{
-    ExecutionEffect, ExecutionNotice, ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError,
+    ExecutionEffect, ExecutorDiagnosticEvent, ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError,
 };
 use raftlog_history::{
-    CompressionJob, FetchError, HistoryForkPoint, LogEffect, LogNotice, TooManyPendingError,
+    ChunkCompressionJob, HistoryForkPoint, LogStorageNotice, OperationFetchError, ReplicatorLogEffect,
+    TooManyPendingError,
 };
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
@@ -18,7 +19,7 @@ use raftlog_replicate_log::{
 use raftlog_storage::{DiskIoOp, DiskOpId};
 use thiserror::Error;
 
-use super::event::{FetchId, ReadIndexId};
+use super::event::{OperationFetchId, ReadIndexId};
 
 /// An action for the driver, which carries out effects one after the other, in order.
 #[derive(Debug)]
@@ -28,7 +29,7 @@ pub enum ReplicatorCoreEffect {
     Disk(DiskOpId, DiskIoOp),
     /// Run this, preferably on another thread. [`ReplicatorCoreEvent::Compressed`](super::ReplicatorCoreEvent::Compressed) returns the result. Only one is pending at a
     /// time.
-    Compress(CompressionJob),
+    Compress(ChunkCompressionJob),
     /// Carry this out, and return the result as [`ReplicatorCoreEvent::Searched`](super::ReplicatorCoreEvent::Searched).
     Search(raftlog_history::ErasureChunkSearch),
     /// Send the position to the node, before anything else on the stream.
@@ -59,13 +60,13 @@ pub enum ReplicatorCoreEffect {
         query: Bytes,
     },
     /// A log line about the progress of operations. It precedes the [`ExecutorRequest::Execute`] that results from it.
-    Trace(ReplicatorTraceLine),
+    Trace(ReplicatorProgressMessage),
     /// The response to [`ReplicatorCoreEvent::Fetch`](super::ReplicatorCoreEvent::Fetch).
     Fetched {
         /// The request's ID.
-        id: FetchId,
+        id: OperationFetchId,
         /// Consecutive operations from the requested index on; empty if that index is not committed yet.
-        result: Result<Vec<LogOperation>, FetchError>,
+        result: Result<Vec<LogOperation>, OperationFetchError>,
         /// The commit index.
         commit: OperationIndex,
     },
@@ -92,17 +93,17 @@ pub enum ReplicatorCoreEffect {
     Stopped,
 }
 
-impl From<LogEffect> for ReplicatorCoreEffect {
-    fn from(effect: LogEffect) -> Self {
+impl From<ReplicatorLogEffect> for ReplicatorCoreEffect {
+    fn from(effect: ReplicatorLogEffect) -> Self {
         match effect {
-            LogEffect::Disk(id, op) => Self::Disk(id, op),
-            LogEffect::Compress(compression) => Self::Compress(compression),
-            LogEffect::Search(search) => Self::Search(search),
-            LogEffect::WakeIn(delay) => Self::WakeIn(delay),
-            LogEffect::Committed { commit, total } => {
-                Self::Trace(ReplicatorTraceLine::Committed { commit, total })
+            ReplicatorLogEffect::Disk(id, op) => Self::Disk(id, op),
+            ReplicatorLogEffect::Compress(compression) => Self::Compress(compression),
+            ReplicatorLogEffect::Search(search) => Self::Search(search),
+            ReplicatorLogEffect::WakeIn(delay) => Self::WakeIn(delay),
+            ReplicatorLogEffect::Committed { commit, total } => {
+                Self::Trace(ReplicatorProgressMessage::Committed { commit, total })
             }
-            LogEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Log(notice)),
+            ReplicatorLogEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Log(notice)),
         }
     }
 }
@@ -120,7 +121,7 @@ impl From<ExecutionEffect> for ReplicatorCoreEffect {
 
 /// Log lines that show the progress of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplicatorTraceLine {
+pub enum ReplicatorProgressMessage {
     /// The node sent a batch of operations.
     Replicated {
         /// The node that sent it.
@@ -263,9 +264,9 @@ pub enum ReplicatorNotice {
         until: OperationIndex,
     },
     /// An event of the log.
-    Log(LogNotice),
+    Log(LogStorageNotice),
     /// An event of execution.
-    Execution(ExecutionNotice),
+    Execution(ExecutorDiagnosticEvent),
     /// A node's stream was rejected.
     Rejected(NodeStreamRejection),
 }

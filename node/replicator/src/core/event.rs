@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_executors::ExecutorEvent;
-use raftlog_history::CompressionResult;
+use raftlog_history::ChunkCompressionResult;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
 use raftlog_storage::{DiskError, DiskOpId, DiskOpOutcome};
@@ -11,7 +11,7 @@ use raftlog_time::UnixMicros;
 
 /// Identifies a request for operations ([`ReplicatorCoreEvent::Fetch`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FetchId(pub u64);
+pub struct OperationFetchId(pub u64);
 
 /// Identifies a request for a read index ([`ReplicatorCoreEvent::ReadIndex`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +42,7 @@ pub enum ReplicatorCoreEvent {
     /// The result of an [`ReplicatorCoreEffect::Disk`](super::ReplicatorCoreEffect::Disk).
     Disk(DiskOpId, Result<DiskOpOutcome, DiskError>),
     /// The result of an [`ReplicatorCoreEffect::Compress`](super::ReplicatorCoreEffect::Compress).
-    Compressed(CompressionResult),
+    Compressed(ChunkCompressionResult),
     /// The result of an [`ReplicatorCoreEffect::Search`](super::ReplicatorCoreEffect::Search).
     Searched(BTreeSet<ChunkRange>),
     /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.
@@ -58,7 +58,7 @@ pub enum ReplicatorCoreEvent {
     /// A client requests committed operations.
     Fetch {
         /// Returned with the response.
-        id: FetchId,
+        id: OperationFetchId,
         /// First requested index, at least 1.
         from: OperationIndex,
         /// Last requested index.

@@ -57,9 +57,9 @@ mod tests;
 pub use config::ReplicatorCoreConfig;
 pub use effect::{
     NodeStreamRejection, OutgoingExecutorSnapshot, ReadIndexError, ReplicatorCoreEffect, ReplicatorNotice,
-    ReplicatorTraceLine,
+    ReplicatorProgressMessage,
 };
-pub use event::{FetchId, ReadIndexId, ReplicatorCoreEvent};
+pub use event::{OperationFetchId, ReadIndexId, ReplicatorCoreEvent};
 pub use replicator::ReplicatorCore;
 pub use status::{ReplicatorCoreStatus, ReplicatorReadiness};
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{
-    ExecutionCore, ExecutionCoreAccess, ExecutorEvent, ExecutorRequest, PARKING_FILES, ParkingCore,
+    ExecutionCore, ExecutionCoreAccess, ExecutorEvent, ExecutorRequest, PARKING_FILES, ParkedOperationsCore,
 };
 use raftlog_history::{
-    DiskReadPurpose, LogEvent, LogNotice, NodePairing, ReplicatorDurableState, ReplicatorLog, STORE_IDENTITY,
+    DiskReadPurpose, LogStorageNotice, ReplicatorDurableState, ReplicatorLog, ReplicatorLogDiskEvent,
+    ReplicatorNodeBinding, STORE_IDENTITY,
 };
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -22,22 +23,22 @@ use raftlog_storage::{DiskBackend, StorageOpenError};
 use super::config::ReplicatorCoreConfig;
 use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice};
 use super::event::{ReadIndexId, ReplicatorCoreEvent};
-use super::node_stream::NodeLink;
+use super::node_stream::NodeConnectionState;
 use super::node_stream::admission::NodeAdmissionCheck;
 use super::node_stream::feed::FeedRejection;
-use super::requests::{PendingFetches, ReadIndexWaiters};
+use super::requests::{PendingOperationFetches, ReadIndexWaiters};
 use super::status::{ReplicatorCoreStatus, ReplicatorReadiness};
 
 /// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
 pub struct ReplicatorCore {
     config: ReplicatorCoreConfig,
-    pairing: NodePairing,
+    pairing: ReplicatorNodeBinding,
     log: ReplicatorLog,
     execution: ExecutionCore,
-    parking: ParkingCore,
-    link: NodeLink,
-    fetches: PendingFetches,
+    parking: ParkedOperationsCore,
+    link: NodeConnectionState,
+    fetches: PendingOperationFetches,
     read_indexes: ReadIndexWaiters,
     phase: ReplicatorPhase,
     /// Nothing is executed until the node has restored its newest snapshot, or says that none follows. The rules of a state machine may
@@ -79,9 +80,9 @@ impl ReplicatorCore {
             pairing,
             log,
             execution: ExecutionCore::new(config.execution.clone(), state.executed, state.mark),
-            parking: ParkingCore::open(&config.execution, disk, &state)?,
-            link: NodeLink::default(),
-            fetches: PendingFetches::new(&config),
+            parking: ParkedOperationsCore::open(&config.execution, disk, &state)?,
+            link: NodeConnectionState::default(),
+            fetches: PendingOperationFetches::new(&config),
             read_indexes: ReadIndexWaiters::new(&config),
             phase: ReplicatorPhase::Running,
             effects,
@@ -231,7 +232,7 @@ impl ReplicatorCore {
     }
 
     /// The operations that the executor has passed without executing them.
-    pub fn parking(&self) -> &ParkingCore {
+    pub fn parking(&self) -> &ParkedOperationsCore {
         &self.parking
     }
 
@@ -283,7 +284,7 @@ impl ReplicatorCore {
     /// Whether this report of progress may wait for the next. It may if it differs from the one that the node was `told` only in the last
     /// index and the commit index, and the executor is about to report on those operations. If the executor takes long, the wait ends
     /// with the next write: after
-    /// [`LogConfig::write_delay`](raftlog_history::LogConfig::write_delay), or well before the node has to stop sending.
+    /// [`ReplicatorLogConfig::write_delay`](raftlog_history::ReplicatorLogConfig::write_delay), or well before the node has to stop sending.
     pub fn may_delay(&self, progress: ReplicatorProgress, told: ReplicatorProgress) -> bool {
         let confirmed = ReplicatorProgress {
             last_index: progress.last_index,
@@ -859,7 +860,7 @@ impl ReplicatorCore {
             self.execution.state_restored(position);
             let node = self.config.log.node;
             let index = position.index;
-            self.notice(ReplicatorNotice::Log(LogNotice::Restored { node, index }));
+            self.notice(ReplicatorNotice::Log(LogStorageNotice::Restored { node, index }));
         } else {
             // The executor has no use for the snapshot. If the position still asked for one, the node would send it again and again.
             self.awaits_snapshot = false;
@@ -874,20 +875,20 @@ impl ReplicatorCore {
         self.link.installed(self.position(), &mut self.effects);
     }
 
-    fn log_event(&mut self, event: LogEvent) {
+    fn log_event(&mut self, event: ReplicatorLogDiskEvent) {
         match event {
-            LogEvent::Persisted(ticket) => {
+            ReplicatorLogDiskEvent::Persisted(ticket) => {
                 if let Some(snapshot) = self.log.persisted(ticket, &mut self.effects) {
                     self.installed(snapshot);
                 }
                 self.pairing.store(&mut self.effects);
             }
-            LogEvent::Read(purpose, operations) => self.read_back(purpose, operations),
-            LogEvent::FetchFailed(read, damaged) => {
+            ReplicatorLogDiskEvent::Read(purpose, operations) => self.read_back(purpose, operations),
+            ReplicatorLogDiskEvent::FetchFailed(read, damaged) => {
                 self.fetches
                     .read_back(read, Err(damaged), &self.log.reader(), &mut self.effects);
             }
-            LogEvent::DiskFull(full) => self.log.disk_full_changed(full, &mut self.effects),
+            ReplicatorLogDiskEvent::DiskFull(full) => self.log.disk_full_changed(full, &mut self.effects),
         }
     }
 
@@ -958,7 +959,7 @@ impl ExecutionCoreAccess for ReplicatorCore {
         self.execution.take_counted()
     }
 
-    fn parking(&self) -> &ParkingCore {
+    fn parking(&self) -> &ParkedOperationsCore {
         &self.parking
     }
 

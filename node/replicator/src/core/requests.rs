@@ -2,29 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_history::{DamagedChunk, DiskReadPurpose, FetchError, LogReadView, TooManyPendingError};
+use raftlog_history::{
+    DamagedChunk, DiskReadPurpose, OperationFetchError, ReplicatorLogReader, TooManyPendingError,
+};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, ReplicatorStreamId};
 
 use super::config::ReplicatorCoreConfig;
 use super::effect::{ReadIndexError, ReplicatorCoreEffect};
-use super::event::{FetchId, ReadIndexId};
+use super::event::{OperationFetchId, ReadIndexId};
 
 /// A response from memory has about as many operations as this many runs of the executor, which bounds the time that the core spends on it.
 const RUNS_PER_RESPONSE: u64 = 2;
 
 /// Requests for committed operations.
 #[derive(Debug)]
-pub(super) struct PendingFetches {
+pub(super) struct PendingOperationFetches {
     /// The requests that wait for the disk, by the number of their read; at most `pending_max`.
-    pending: BTreeMap<u64, FetchId>,
+    pending: BTreeMap<u64, OperationFetchId>,
     pending_max: usize,
     /// Limits a response from memory.
     operations_max: u64,
     last_read: u64,
 }
 
-impl PendingFetches {
+impl PendingOperationFetches {
     pub(super) fn new(config: &ReplicatorCoreConfig) -> Self {
         Self {
             pending: BTreeMap::new(),
@@ -38,11 +40,11 @@ impl PendingFetches {
     /// early. It is empty if `from` is 0 or no operation of the range is committed; it does not wait for a commit.
     pub(super) fn fetch(
         &mut self,
-        id: FetchId,
+        id: OperationFetchId,
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let first = log.first_index();
@@ -52,11 +54,11 @@ impl PendingFetches {
         let result = if from == OperationIndex(0) || from > last {
             Ok(Vec::new())
         } else if from < first {
-            Err(FetchError::Compacted { first })
+            Err(OperationFetchError::Compacted { first })
         } else if let Some(operations) = log.cached(from, last_cached, bytes_max) {
             Ok(operations)
         } else if self.pending.len() >= self.pending_max {
-            Err(FetchError::Busy(TooManyPendingError(self.pending.len())))
+            Err(OperationFetchError::Busy(TooManyPendingError(self.pending.len())))
         } else {
             self.last_read += 1;
             self.pending.insert(self.last_read, id);
@@ -73,7 +75,7 @@ impl PendingFetches {
         &mut self,
         read: u64,
         result: Result<Vec<LogOperation>, DamagedChunk>,
-        log: &LogReadView<'_>,
+        log: &ReplicatorLogReader<'_>,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let Some(id) = self.pending.remove(&read) else {
@@ -82,8 +84,8 @@ impl PendingFetches {
         let first = log.first_index();
         let commit = log.commit();
         let result = match result {
-            Ok(operations) if operations.is_empty() => Err(FetchError::Compacted { first }),
-            result => result.map_err(FetchError::Damaged),
+            Ok(operations) if operations.is_empty() => Err(OperationFetchError::Compacted { first }),
+            result => result.map_err(OperationFetchError::Damaged),
         };
         effects.push(ReplicatorCoreEffect::Fetched { id, result, commit });
     }
@@ -95,14 +97,14 @@ impl PendingFetches {
 #[derive(Debug)]
 pub(super) struct ReadIndexWaiters {
     /// At most `waiting_max`.
-    waiting: BTreeMap<ReadIndexId, ReadIndexWait>,
+    waiting: BTreeMap<ReadIndexId, ReadIndexWaitPhase>,
     waiting_max: usize,
     /// The request for which reads wait. It has the ID of the first of them.
     in_flight: Option<(ReplicatorStreamId, ReadIndexId)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ReadIndexWait {
+enum ReadIndexWaitPhase {
     /// The read arrived after the request in flight was sent.
     Queued,
     /// The request in flight was sent after the read arrived.
@@ -132,7 +134,7 @@ impl ReadIndexWaiters {
             _ if count >= self.waiting_max => ReadIndexError::Busy(TooManyPendingError(count)),
             None => ReadIndexError::NoLeader,
             Some(stream) => {
-                self.waiting.insert(id, ReadIndexWait::Queued);
+                self.waiting.insert(id, ReadIndexWaitPhase::Queued);
                 if self.in_flight.is_none() {
                     self.request_for_queued(stream, effects);
                 }
@@ -146,8 +148,8 @@ impl ReadIndexWaiters {
     fn request_for_queued(&mut self, stream: ReplicatorStreamId, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.in_flight = None;
         for (&id, waiting) in &mut self.waiting {
-            if *waiting == ReadIndexWait::Queued {
-                *waiting = ReadIndexWait::ForNode;
+            if *waiting == ReadIndexWaitPhase::Queued {
+                *waiting = ReadIndexWaitPhase::ForNode;
                 self.in_flight.get_or_insert((stream, id));
             }
         }
@@ -163,7 +165,7 @@ impl ReadIndexWaiters {
             && !self
                 .waiting
                 .values()
-                .any(|waiting| *waiting == ReadIndexWait::ForNode)
+                .any(|waiting| *waiting == ReadIndexWaitPhase::ForNode)
         {
             self.request_for_queued(stream, effects);
         }
@@ -181,13 +183,13 @@ impl ReadIndexWaiters {
         };
         if let Some(index) = index {
             for waiting in self.waiting.values_mut() {
-                if *waiting == ReadIndexWait::ForNode {
-                    *waiting = ReadIndexWait::ForCommit(index);
+                if *waiting == ReadIndexWaitPhase::ForNode {
+                    *waiting = ReadIndexWaitPhase::ForCommit(index);
                 }
             }
             self.committed(commit, effects);
         } else {
-            self.reject(ReadIndexWait::ForNode, effects);
+            self.reject(ReadIndexWaitPhase::ForNode, effects);
         }
         self.request_for_queued(stream, effects);
     }
@@ -195,7 +197,7 @@ impl ReadIndexWaiters {
     /// Responds to the reads whose index is now committed here.
     pub(super) fn committed(&mut self, commit: OperationIndex, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.retain(|id, waiting| match waiting {
-            ReadIndexWait::ForCommit(index) if *index <= commit => {
+            ReadIndexWaitPhase::ForCommit(index) if *index <= commit => {
                 effects.push(ReplicatorCoreEffect::ReadIndexReady(*id, Ok(*index)));
                 false
             }
@@ -206,11 +208,11 @@ impl ReadIndexWaiters {
     /// Rejects the reads to which the node has not responded.
     pub(super) fn node_disconnected(&mut self, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.in_flight = None;
-        self.reject(ReadIndexWait::ForNode, effects);
-        self.reject(ReadIndexWait::Queued, effects);
+        self.reject(ReadIndexWaitPhase::ForNode, effects);
+        self.reject(ReadIndexWaitPhase::Queued, effects);
     }
 
-    fn reject(&mut self, rejected: ReadIndexWait, effects: &mut Vec<ReplicatorCoreEffect>) {
+    fn reject(&mut self, rejected: ReadIndexWaitPhase, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.retain(|id, waiting| {
             let gone = *waiting == rejected;
             if gone {

@@ -1,7 +1,7 @@
 //! The status of the replicator, for readiness, `/status` and metrics.
 
 use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_executors::ParkedCounts;
+use raftlog_executors::ParkedOperationCounts;
 use raftlog_history::{ErasureAuditStatus, ScrubSchedule};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ErasureProgress, OperationPosition, RetainedHistory};
@@ -55,7 +55,7 @@ pub struct ReplicatorCoreStatus {
     /// Number of operations at the executor.
     pub executing_operations: usize,
     /// The parked operations that the replicator holds.
-    pub parked: ParkedCounts,
+    pub parked: ParkedOperationCounts,
     /// The replicator takes nothing from the node, because too many operations wait for the executor.
     pub waits_for_executor: bool,
     /// Size of operations that are not on disk yet, in bytes.

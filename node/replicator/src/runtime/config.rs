@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::bail;
-use raftlog_executors::{ExecuteOn, ExecutorConfig, ExecutorKind};
+use raftlog_executors::{ExecutorConfig, ExecutorKind, ExecutorPlacement};
 use raftlog_history::RetentionLimits;
 use raftlog_net::address;
 use raftlog_raft::ids::NodeNumber;
@@ -31,7 +31,7 @@ pub(super) struct ReplicatorConfig {
     pub(super) replicate_listen: Option<ListenAddress>,
     pub(super) data_dir: PathBuf,
     pub(super) executor: ExecutorConfig,
-    pub(super) execute_on: ExecuteOn,
+    pub(super) execute_on: ExecutorPlacement,
     pub(super) retention: RetentionLimits,
     /// `None`: as the data directory remembers it.
     pub(super) retain_all: Option<bool>,
@@ -51,7 +51,9 @@ impl ReplicatorConfig {
         let Some(node) = flags.number.resolve(hostname)? else {
             bail!("the node number is missing: give --id N, or --id-from-hostname");
         };
-        if (flags.executor.executor, flags.execute_on) == (ExecutorKind::StateMachine, ExecuteOn::Leader) {
+        if (flags.executor.executor, flags.execute_on)
+            == (ExecutorKind::StateMachine, ExecutorPlacement::Leader)
+        {
             bail!(
                 "--execute-on leader cannot be combined with --executor state-machine, because every state machine has to apply \
                  all operations: omit --execute-on, or give --execute-on every-node"

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 /// The executor's part of `/status`.
 #[derive(Debug, Serialize)]
-pub(super) struct ExecutorStatusBody {
+pub(super) struct ExecutorStatusJson {
     /// `log`, `none`, `http`, `exec` or `state-machine`.
     kind: String,
     /// Whether it can take operations.
@@ -14,17 +14,17 @@ pub(super) struct ExecutorStatusBody {
     /// Whether execution has stopped until this process is restarted.
     stopped: bool,
     /// The current failure; `null` if there is none.
-    failure: Option<ExecutorFailureBody>,
+    failure: Option<ExecutorFailureJson>,
     /// Why the state cannot be copied for a snapshot; `null` while it can.
-    snapshot_failure: Option<ExecutorFailureBody>,
+    snapshot_failure: Option<ExecutorFailureJson>,
     /// The snapshot that is being restored; `null` if there is none.
-    restore: Option<RestoreStatusBody>,
+    restore: Option<SnapshotRestoreStatusJson>,
     /// Operations that were skipped and recorded as dead letters since this process started.
     skipped_operations: u64,
 }
 
 #[derive(Debug, Serialize)]
-struct ExecutorFailureBody {
+struct ExecutorFailureJson {
     /// The operation that failed; 0 where no single operation did.
     index: u64,
     message: String,
@@ -33,15 +33,15 @@ struct ExecutorFailureBody {
 }
 
 #[derive(Debug, Serialize)]
-struct RestoreStatusBody {
+struct SnapshotRestoreStatusJson {
     index: u64,
     received_bytes: u64,
     total_bytes: u64,
 }
 
-impl From<ExecutorStatus> for ExecutorStatusBody {
+impl From<ExecutorStatus> for ExecutorStatusJson {
     fn from(status: ExecutorStatus) -> Self {
-        let failure = |failure: ExecutorFailure| ExecutorFailureBody {
+        let failure = |failure: ExecutorFailure| ExecutorFailureJson {
             index: failure.index,
             message: failure.message,
             attempts: failure.attempts,
@@ -52,7 +52,7 @@ impl From<ExecutorStatus> for ExecutorStatusBody {
             stopped: status.stopped,
             failure: status.failure.map(failure),
             snapshot_failure: status.snapshot_failure.map(failure),
-            restore: status.restore.map(|restore| RestoreStatusBody {
+            restore: status.restore.map(|restore| SnapshotRestoreStatusJson {
                 index: restore.index,
                 received_bytes: restore.received_bytes,
                 total_bytes: restore.total_bytes,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, Parser};
-use raftlog_executors::{ExecuteOn, ExecutorFlags};
+use raftlog_executors::{ExecutorFlags, ExecutorPlacement};
 use raftlog_process::hostname::NodeNumberFlags;
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
@@ -59,7 +59,7 @@ pub(super) struct ReplicatorFlags {
         value_name = "WHERE",
         default_value = "every-node"
     )]
-    pub(super) execute_on: ExecuteOn,
+    pub(super) execute_on: ExecutorPlacement,
 
     /// Drop no operation, and never skip to a snapshot. Set it on all nodes and replicators, and no other --retain flag. The data
     /// directory remembers it until --retain-all=false or another --retain flag

@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
-use raftlog_executors::{AwaitedResults, ExecutorCommandError, ExecutorLogSource, ParkedPage};
-use raftlog_history::committed::{CommittedLog, LogOrigin, LogReadError};
+use raftlog_executors::{
+    AwaitedExecutionResults, ExecutorCommandError, ExecutorLogSource, ParkedOperationsPage,
+};
+use raftlog_history::committed::{CommittedLog, LogClusterLineage, LogReadError};
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
-use raftlog_history::{ErasureAuditStatus, FetchError, ScrubSchedule};
+use raftlog_history::{ErasureAuditStatus, OperationFetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
@@ -31,7 +33,7 @@ const FEED_MESSAGES_MAX: usize = 4;
 const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
-pub(super) type FetchResult = Result<(Vec<LogOperation>, OperationIndex), FetchError>;
+pub(super) type FetchResult = Result<(Vec<LogOperation>, OperationIndex), OperationFetchError>;
 
 /// A request to the core's task.
 #[derive(Debug)]
@@ -67,7 +69,7 @@ pub(super) enum ReplicatorCoreRequest {
         selection: ParkedOperationSelection,
         after: OperationIndex,
         limit: usize,
-        response: oneshot::Sender<ParkedPage>,
+        response: oneshot::Sender<ParkedOperationsPage>,
     },
     Command {
         command: ExecutorAdminCommand,
@@ -106,7 +108,7 @@ pub(super) struct OutboundNodeChannels {
     /// on another.
     pub(super) results: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// The results that the node waits for.
-    pub(super) wanted_results: AwaitedResults,
+    pub(super) wanted_results: AwaitedExecutionResults,
     /// The node supports the messages of [`OutboundNodeChannels::executor`] and [`OutboundNodeChannels::results`].
     pub(super) knows_executors: bool,
     /// The node reports whether it leads.
@@ -395,7 +397,7 @@ impl ExecutorLogSource for ReplicatorCoreHandle {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-    ) -> Option<Result<Vec<LogOperation>, FetchError>> {
+    ) -> Option<Result<Vec<LogOperation>, OperationFetchError>> {
         let fetched = self.fetch(from, to, bytes_max).await.ok()?;
         Some(fetched.map(|(operations, _)| operations))
     }
@@ -455,9 +457,9 @@ impl CommittedLog for ReplicatorCoreHandle {
         }
     }
 
-    fn origin(&self) -> LogOrigin {
+    fn origin(&self) -> LogClusterLineage {
         let status = self.status();
-        LogOrigin {
+        LogClusterLineage {
             cluster: status.cluster,
             parent: status.parent,
             // The replicator is not ready before its node has connected.
@@ -472,8 +474,8 @@ fn operations(
 ) -> Result<Vec<LogOperation>, LogReadError> {
     match fetched.map_err(|ReplicatorShutdownError| LogReadError::Stopping)? {
         Ok((operations, _)) => Ok(operations),
-        Err(FetchError::Damaged(damaged)) => Err(LogReadError::Damaged(damaged)),
-        Err(FetchError::Busy(busy)) => Err(LogReadError::Busy(busy.into())),
-        Err(FetchError::Compacted { first }) => Err(LogReadError::Dropped { from, first }),
+        Err(OperationFetchError::Damaged(damaged)) => Err(LogReadError::Damaged(damaged)),
+        Err(OperationFetchError::Busy(busy)) => Err(LogReadError::Busy(busy.into())),
+        Err(OperationFetchError::Compacted { first }) => Err(LogReadError::Dropped { from, first }),
     }
 }

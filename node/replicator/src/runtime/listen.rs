@@ -46,7 +46,7 @@ impl fmt::Display for ListenAddress {
 
 pub(super) enum TcpOrUnixListener {
     Tcp(TcpListener),
-    Unix(UnixListener, SocketFile),
+    Unix(UnixListener, UnixSocketCleanupGuard),
 }
 
 impl TcpOrUnixListener {
@@ -54,15 +54,15 @@ impl TcpOrUnixListener {
     pub(super) fn address(&self) -> io::Result<ListenAddress> {
         match self {
             Self::Tcp(listener) => listener.local_addr().map(ListenAddress::Tcp),
-            Self::Unix(_, SocketFile(path)) => Ok(ListenAddress::Unix(path.clone())),
+            Self::Unix(_, UnixSocketCleanupGuard(path)) => Ok(ListenAddress::Unix(path.clone())),
         }
     }
 }
 
 /// Removes the socket's file when it is dropped.
-pub(super) struct SocketFile(PathBuf);
+pub(super) struct UnixSocketCleanupGuard(PathBuf);
 
-impl Drop for SocketFile {
+impl Drop for UnixSocketCleanupGuard {
     fn drop(&mut self) {
         // The file may be gone already.
         let _ = std::fs::remove_file(&self.0);
@@ -83,7 +83,10 @@ pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<
             };
             remove_stale(path).await.map_err(failed)?;
             let listener = UnixListener::bind(path).map_err(failed)?;
-            Ok(TcpOrUnixListener::Unix(listener, SocketFile(path.clone())))
+            Ok(TcpOrUnixListener::Unix(
+                listener,
+                UnixSocketCleanupGuard(path.clone()),
+            ))
         }
     }
 }

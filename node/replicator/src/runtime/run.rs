@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessControlFilePaths, AccessGuard};
-use raftlog_executors::{ExecutorHost, ExecutorRuntime, ExecutorSetup};
+use raftlog_executors::{ExecutorProcessResources, ExecutorRuntime, ExecutorSetup};
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::MemtableLimits;
-use raftlog_history::{ForkExecutionPolicy, LogConfig, SharedHistoryOutcome, fork};
+use raftlog_history::{RecoveryReexecutionPolicy, ReplicatorLogConfig, TruncateAtForkOutcome, fork};
 use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
@@ -34,7 +34,7 @@ use tracing::info;
 
 use super::config::ReplicatorConfig;
 use super::consumers::ConsumerRuntime;
-use super::driver::{ChunkBackgroundTasks, DiskChannels, ReplicatorDriver, ReplicatorTraceLogs};
+use super::driver::{ChunkBackgroundTasks, DiskChannels, ReplicatorDriver, ReplicatorProgressLoggers};
 use super::grpc::serve::{self, PortServices};
 use super::grpc::shared::ReplicatorGrpcState;
 use super::grpc::watchers::WatcherRegistry;
@@ -116,7 +116,7 @@ pub(super) async fn run(
         .map_err(|error| anyhow!("cannot determine the listening addresses: {error}"))?;
     // The executor stops at the signal, and everything else after the consumers.
     let executor_stopping = stopping.child_token();
-    let host = ExecutorHost {
+    let host = ExecutorProcessResources {
         source: Arc::new(handle.clone()),
         cluster: handle.cluster(),
         stopping: executor_stopping.clone(),
@@ -141,7 +141,7 @@ pub(super) async fn run(
     let (disk, lost) = start_disk_thread(disk, volume.clone())
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 
-    let stories = ReplicatorTraceLogs {
+    let stories = ReplicatorProgressLoggers {
         replicate_log: RateLimitedLogger::new(&suppressed, Runtime::current()),
         commit: RateLimitedLogger::new(&suppressed, Runtime::current()),
     };
@@ -270,11 +270,11 @@ fn start_disk_thread(
 
 fn core_config(config: &ReplicatorConfig, retain_all: RetainAllSetting) -> core::ReplicatorCoreConfig {
     core::ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             retention: config.retention,
             retain_all: retain_all.is_on(),
             scrub_interval: config.scrub_interval,
-            ..LogConfig::new(config.node)
+            ..ReplicatorLogConfig::new(config.node)
         },
         execution: config.executor.execution(config.node, config.execute_on),
         starts_from_snapshot: !config.replay,
@@ -325,9 +325,9 @@ fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileSystemDiskBackend
     let node = config.node;
     let execution = config.executor.execution(node, config.execute_on);
     let executions = if execution.executor.has_state() || execution.parks {
-        ForkExecutionPolicy::Repeated
+        RecoveryReexecutionPolicy::Repeated
     } else {
-        ForkExecutionPolicy::Kept
+        RecoveryReexecutionPolicy::Kept
     };
     let forked = fork::complete(&config.data_dir, disk, executions).map_err(|error| {
         anyhow!(
@@ -336,13 +336,13 @@ fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileSystemDiskBackend
         )
     })?;
     match (forked, moved) {
-        (Some((aside, SharedHistoryOutcome::Through(index))), _) => info!(
+        (Some((aside, TruncateAtForkOutcome::Through(index))), _) => info!(
             directory = %aside.display(),
             index = index.0,
             "Node {node}: its replicator keeps the operations up to index {index} for the recovered cluster; all its earlier data are in {}",
             aside.display()
         ),
-        (Some((aside, SharedHistoryOutcome::Nothing)), _) => tracing::warn!(
+        (Some((aside, TruncateAtForkOutcome::Nothing)), _) => tracing::warn!(
             directory = %aside.display(),
             "Node {node}: its replicator begins anew, because it lacks the operation at which the cluster was recovered; keep {}, which \
              may be the only copy of the history, and see docs/operating/recovery.md",
@@ -353,7 +353,7 @@ fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileSystemDiskBackend
             "Node {node}: its replicator begins anew, what it held of another cluster is in {} now",
             aside.display()
         ),
-        (Some((_, SharedHistoryOutcome::AlreadyComplete)), _) | (None, None) => {}
+        (Some((_, TruncateAtForkOutcome::AlreadyComplete)), _) | (None, None) => {}
     }
     Ok(())
 }

@@ -18,16 +18,16 @@ use test_support::wait::eventually_within;
 
 use crate::mock_node::{MockNode, MockNodeLog};
 use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
-use crate::runs::{self, RecordedReplicatorRun};
+use crate::runs::{self, ReplicatorLifetimeDeliveries};
 
 /// A replicator, with a directory for scripts and the files that they write.
-struct ExecExecutorFixture {
+struct SubprocessExecutorFixture {
     directory: TempDir,
     program: Option<TestReplicatorProcess>,
     extra_flags: Vec<String>,
 }
 
-impl ExecExecutorFixture {
+impl SubprocessExecutorFixture {
     /// Starts a replicator that runs `script` by `sh` in the directory.
     fn start(script: &str, more: &[&str]) -> Self {
         let directory = TempDir::new().unwrap();
@@ -90,7 +90,7 @@ fn wait(what: &str, mut condition: impl FnMut() -> bool) {
 
 #[test_support::test]
 async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
-    let mut pod = ExecExecutorFixture::start(
+    let mut pod = SubprocessExecutorFixture::start(
         r#"echo "$RAFTLOG_INDEX $RAFTLOG_TERM $RAFTLOG_CLUSTER_ID $RAFTLOG_IDEMPOTENCY_KEY $RAFTLOG_NODE" >> calls
            cat > input-$RAFTLOG_INDEX
            printf 'did %s' $RAFTLOG_INDEX; echo noise >&2"#,
@@ -118,7 +118,7 @@ async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
 
 #[test_support::test]
 async fn a_command_may_ignore_its_stdin_and_its_output_is_truncated() {
-    let mut pod = ExecExecutorFixture::start("exec head -c 1000000 /dev/zero", &[]);
+    let mut pod = SubprocessExecutorFixture::start("exec head -c 1000000 /dev/zero", &[]);
     let log = MockNodeLog::of(std::iter::repeat_n(vec![7; 1 << 20], 3));
     let mut node = pod.node(&log).await;
     for result in node.results(&[1, 2, 3]).await {
@@ -132,7 +132,7 @@ async fn a_command_may_ignore_its_stdin_and_its_output_is_truncated() {
 
 #[test_support::test]
 async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
-    let mut pod = ExecExecutorFixture::start(
+    let mut pod = SubprocessExecutorFixture::start(
         r#"echo $RAFTLOG_INDEX >> calls
            [ -e right ] && exit 0
            times=$(grep -c "^$RAFTLOG_INDEX$" calls)
@@ -197,7 +197,7 @@ async fn a_command_that_takes_too_long_is_killed_with_its_descendants_before_a_r
            [ $(wc -l < pids) -lt 15 ] && sleep 1000
            exit 0"
     );
-    let mut pod = ExecExecutorFixture::start(&script, &["--attempt-timeout", "1s"]);
+    let mut pod = SubprocessExecutorFixture::start(&script, &["--attempt-timeout", "1s"]);
     let mut node = pod.node(&MockNodeLog::numbered(1)).await;
     let expected = "it is killed, as it has not ended within 1s: this takes long";
     let is_told = |status: &ExecutorStatus| status.failure.as_ref().is_some_and(|it| it.message == expected);
@@ -216,7 +216,7 @@ async fn processes_of_a_command_end_with_the_replicator() {
     for lines in [false, true] {
         for end in ["-TERM", "-KILL", "guard"] {
             let more: &[&str] = if lines { &["--exec-mode", "lines"] } else { &[] };
-            let mut pod = ExecExecutorFixture::start(&script, more);
+            let mut pod = SubprocessExecutorFixture::start(&script, more);
             let _node = pod.node(&MockNodeLog::numbered(1)).await;
             wait("all processes of the command", || pod.numbers("pids").len() == 5);
             let program = pod.program.take().unwrap();
@@ -284,7 +284,7 @@ fn script(act: &str) -> String {
 
 #[test_support::test]
 async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
-    let mut pod = ExecExecutorFixture::start_lines(&script(""), &[]);
+    let mut pod = SubprocessExecutorFixture::start_lines(&script(""), &[]);
     let mut log = MockNodeLog::of([&b"\x00\xff\n"[..], b"two", b"three"]);
     let mut node = pod.node(&log).await;
     let results = node.results(&[1, 2, 3]).await;
@@ -330,11 +330,11 @@ async fn after_any_failure_a_new_process_starts_with_the_unanswered_operation() 
        7-1) answer 7; answer 7;;
        9-1) kill -9 $$;;
        10-1) head -c 3000000 /dev/zero | tr '\0' x; echo;;"#;
-    let mut pod = ExecExecutorFixture::start_lines(&script(act), &["--attempt-timeout", "1s"]);
+    let mut pod = SubprocessExecutorFixture::start_lines(&script(act), &["--attempt-timeout", "1s"]);
     let mut node = pod.node(&MockNodeLog::numbered(12)).await;
     node.progress(|progress| progress.executed_index == 12).await;
     let calls = pod.numbers("calls");
-    let all = RecordedReplicatorRun {
+    let all = ReplicatorLifetimeDeliveries {
         recorded_before: 0,
         executed_before: 0,
         indexes: calls.clone(),
@@ -366,7 +366,7 @@ async fn an_answer_of_any_length_ends_its_operation() {
        2-*) printf '{"index":2,"ok":true,"trace":[0'; yes ,1 | head -n 2000000 | tr -d '\n'; echo ']}';;
        3-*) printf '{"index":3,"retry":false,"error":"no such account: '; yes 'é' | head -n 2000000 | tr -d '\n'; echo '"}';;
        4-*) printf '{"index":4,"ok":true'; yes ',"a":1' | head -n 400000 | tr -d '\n'; echo '}';;"#;
-    let mut pod = ExecExecutorFixture::start_lines(&script(act), &["--on-failure", "skip"]);
+    let mut pod = SubprocessExecutorFixture::start_lines(&script(act), &["--on-failure", "skip"]);
     let mut node = pod.node(&MockNodeLog::numbered(5)).await;
     let results = node.results(&[1, 2, 3, 4, 5]).await;
     assert!(results[0].result == vec![0; RESULT_BYTES_MAX]);
@@ -386,7 +386,7 @@ async fn an_answer_of_any_length_ends_its_operation() {
 #[test_support::test]
 async fn a_process_that_outlives_a_killed_guard_does_not_block_execution() {
     let act = r"2-1) setsid sh -c 'echo $$ > left; exec sleep 600' & while [ ! -s left ]; do :; done; kill -KILL $PPID; sleep 600;;";
-    let mut pod = ExecExecutorFixture::start_lines(&script(act), &[]);
+    let mut pod = SubprocessExecutorFixture::start_lines(&script(act), &[]);
     let mut node = pod.node(&MockNodeLog::numbered(3)).await;
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(pod.numbers("calls"), [1, 2, 2, 3]);
@@ -400,7 +400,7 @@ async fn a_skipped_operation_is_recorded_with_the_error_of_the_process() {
     let act = r#"2-*) echo "{\"index\":2,\"error\":\"no such account\",\"retry\":false}";;
        3-*) echo out of luck >&2; exit 4;;"#;
     let more = ["--on-failure", "skip", "--attempts-max", "2"];
-    let mut pod = ExecExecutorFixture::start_lines(&script(act), &more);
+    let mut pod = SubprocessExecutorFixture::start_lines(&script(act), &more);
     let mut node = pod.node(&MockNodeLog::numbered(4)).await;
     node.progress(|progress| progress.executed_index == 4).await;
     assert_eq!(pod.numbers("calls"), [1, 2, 3, 3, 4]);
@@ -428,9 +428,9 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         // Each run of the replicator has its own file.
         let act = "*) echo $index >> calls-$(cat run); answer $index;;";
         let mut pod = if lines {
-            ExecExecutorFixture::start_lines(&script(act), &[])
+            SubprocessExecutorFixture::start_lines(&script(act), &[])
         } else {
-            ExecExecutorFixture::start("echo $RAFTLOG_INDEX >> calls-$(cat run)", &[])
+            SubprocessExecutorFixture::start("echo $RAFTLOG_INDEX >> calls-$(cat run)", &[])
         };
         let count = if lines { 500 } else { 200 };
         let log = MockNodeLog::numbered(count);
@@ -462,10 +462,10 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
                 wait("the end of the guard", || !is_running(guard));
             }
         }
-        let runs: Vec<RecordedReplicatorRun> = executed_before
+        let runs: Vec<ReplicatorLifetimeDeliveries> = executed_before
             .iter()
             .enumerate()
-            .map(|(run, &executed_before)| RecordedReplicatorRun {
+            .map(|(run, &executed_before)| ReplicatorLifetimeDeliveries {
                 recorded_before: recorded_before[run],
                 executed_before,
                 indexes: pod.numbers(&format!("calls-{run}")),

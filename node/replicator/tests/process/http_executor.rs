@@ -25,7 +25,7 @@ use crate::mock_endpoint::{MockEndpointAction, MockEndpointServer, MockExecutorE
 use crate::mock_node::{MockNode, MockNodeLog};
 use crate::on_leader::{follows, leads};
 use crate::program::{TestReplicatorProcess, command};
-use crate::runs::{self, RecordedReplicatorRun};
+use crate::runs::{self, ReplicatorLifetimeDeliveries};
 
 /// Starts a replicator with short waits between attempts.
 pub(crate) fn start(directory: &Path, url: &str, more: &[&str]) -> TestReplicatorProcess {
@@ -151,7 +151,7 @@ async fn operations_stay_complete_and_in_order_when_the_endpoint_fails() {
     let log = MockNodeLog::numbered(36);
     let mut node = pod.node(&log).await;
     node.progress(|progress| progress.executed_index == 36).await;
-    let all = RecordedReplicatorRun {
+    let all = ReplicatorLifetimeDeliveries {
         recorded_before: 0,
         executed_before: 0,
         indexes: pod.endpoint.indexes(),
@@ -657,13 +657,13 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         program.kill();
     }
     let calls = endpoint.state().calls.clone();
-    let runs: Vec<RecordedReplicatorRun> = executed_before
+    let runs: Vec<ReplicatorLifetimeDeliveries> = executed_before
         .iter()
         .enumerate()
         .map(|(run, &executed_before)| {
             let name = format!("?run={run}");
             let of_run = calls.iter().filter(|call| call.run == name);
-            RecordedReplicatorRun {
+            ReplicatorLifetimeDeliveries {
                 recorded_before: recorded_before[run],
                 executed_before,
                 indexes: of_run.map(|call| call.index).collect(),

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The state, which is independent of the server.
 #[derive(Default)]
-pub(crate) struct MockMachineState {
+pub(crate) struct MockStateMachineData {
     pub(crate) cluster_id: u64,
     /// The applied indexes, without those of a restored state.
     pub(crate) applied: Vec<u64>,
@@ -44,12 +44,12 @@ pub(crate) struct MockMachineState {
 
 /// The state machine. Clones share its state.
 #[derive(Clone, Default)]
-pub(crate) struct MockStateMachine(Arc<Mutex<MockMachineState>>);
+pub(crate) struct MockStateMachine(Arc<Mutex<MockStateMachineData>>);
 
 /// A server for the state machine. When it is dropped, its connections break, as if its process had been killed.
-pub(crate) struct MockMachineServer(Option<Runtime>);
+pub(crate) struct MockStateMachineServer(Option<Runtime>);
 
-impl Drop for MockMachineServer {
+impl Drop for MockStateMachineServer {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -58,7 +58,7 @@ impl Drop for MockMachineServer {
 }
 
 impl MockStateMachine {
-    pub(crate) fn state(&self) -> MutexGuard<'_, MockMachineState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, MockStateMachineData> {
         self.0.lock().unwrap()
     }
 
@@ -66,7 +66,7 @@ impl MockStateMachine {
         self.state().applied.clone()
     }
 
-    pub(crate) fn serve(&self, socket: &Path) -> MockMachineServer {
+    pub(crate) fn serve(&self, socket: &Path) -> MockStateMachineServer {
         // The socket of the previous server.
         let _ = std::fs::remove_file(socket);
         let runtime = Runtime::new().unwrap();
@@ -82,7 +82,7 @@ impl MockStateMachine {
                 .await
                 .unwrap();
         });
-        MockMachineServer(Some(runtime))
+        MockStateMachineServer(Some(runtime))
     }
 
     /// Applies operations up to the first that fails, which is the error.

@@ -2,7 +2,7 @@
 
 /// A run of a replicator, and the indexes of its calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RecordedReplicatorRun {
+pub(crate) struct ReplicatorLifetimeDeliveries {
     /// The durable executed index that the previous run reported last.
     pub(crate) recorded_before: u64,
     /// The executed index when the node connected. The replicator may have executed some operations of its log by then.
@@ -12,7 +12,7 @@ pub(crate) struct RecordedReplicatorRun {
 
 /// Checks that each run continues after the recorded index, without gaps, that only the latest operation is repeated
 /// within a run, and that no recorded index is higher than the executed index.
-pub(crate) fn check(runs: &[RecordedReplicatorRun]) -> Result<(), String> {
+pub(crate) fn check(runs: &[ReplicatorLifetimeDeliveries]) -> Result<(), String> {
     let mut done = 0;
     for (at, run) in runs.iter().enumerate() {
         let first = run.indexes.first().copied().unwrap_or(u64::MAX);
@@ -43,7 +43,7 @@ pub(crate) fn check(runs: &[RecordedReplicatorRun]) -> Result<(), String> {
 
 #[test_support::test]
 fn lost_repeated_and_reordered_operations_are_found() {
-    let run = |executed_before, indexes: &[u64]| RecordedReplicatorRun {
+    let run = |executed_before, indexes: &[u64]| ReplicatorLifetimeDeliveries {
         recorded_before: executed_before,
         executed_before,
         indexes: indexes.to_vec(),
@@ -63,7 +63,7 @@ fn lost_repeated_and_reordered_operations_are_found() {
         (
             &[
                 run(0, &[1, 2]),
-                RecordedReplicatorRun {
+                ReplicatorLifetimeDeliveries {
                     executed_before: 2,
                     ..run(1, &[2, 3])
                 },

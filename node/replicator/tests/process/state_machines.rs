@@ -14,7 +14,7 @@ use raftlog_proto::v1::{
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::mock_machine::{MockMachineServer, MockStateMachine};
+use crate::mock_machine::{MockStateMachine, MockStateMachineServer};
 use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
 use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
 
@@ -22,7 +22,7 @@ use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
 struct StateMachineFixture {
     directory: TempDir,
     machine: MockStateMachine,
-    server: Option<MockMachineServer>,
+    server: Option<MockStateMachineServer>,
     program: Option<TestReplicatorProcess>,
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use raftlog_application::restored::is_after_erasure;
 use raftlog_core::{MemberIdentity, OfflineMember};
-use raftlog_history::{HistoryForkPoint, OfflineHistory, OfflineHistoryError, file_of, fork};
+use raftlog_history::{HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError, file_of, fork};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
@@ -172,7 +172,7 @@ fn read(
         !fork::is_interrupted(path)?,
         "the replicator has yet to move files after a recovery; start it once, and stop it when it serves"
     );
-    let Some(mut history) = OfflineHistory::open(disk)? else {
+    let Some(mut history) = OfflineReplicatorLog::open(disk)? else {
         return Ok(ReplicatorDirectoryContents::Empty);
     };
     let damaged = history.damaged_chunks()?;
@@ -191,10 +191,10 @@ fn read(
 }
 
 fn check_continuity(
-    history: &mut OfflineHistory<'_>,
+    history: &mut OfflineReplicatorLog<'_>,
     damaged: &[ChunkRange],
     member: &OfflineMember,
-) -> Result<ReplicatorLogContinuity, OfflineHistoryError> {
+) -> Result<ReplicatorLogContinuity, OfflineReplicatorLogError> {
     let is_same_cluster = [member.old_cluster(), member.identity().cluster].contains(&history.cluster);
     let before_log = member.before_log.operation_index;
     if is_same_cluster && history.commit() < before_log {

@@ -13,7 +13,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
-use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
+use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -366,7 +366,7 @@ impl SimCluster {
             },
             (Some(holder), _, Some(from)) => {
                 consuming.last_fetch += 1;
-                let id = FetchId(consuming.last_fetch);
+                let id = OperationFetchId(consuming.last_fetch);
                 let until = self.now + FETCH_WAIT;
                 consuming
                     .fetches
@@ -389,7 +389,11 @@ impl SimCluster {
     }
 
     /// Takes the operations that a replicator has read, or none if that has failed.
-    pub(super) fn fetched_for_consumers(&mut self, id: FetchId, fetched: &[LogOperation]) -> Option<()> {
+    pub(super) fn fetched_for_consumers(
+        &mut self,
+        id: OperationFetchId,
+        fetched: &[LogOperation],
+    ) -> Option<()> {
         let SimConsumerFetch { reader, read, .. } = self.consumers.as_mut()?.fetches.remove(&id.0)?;
         let mut operations = Vec::new();
         let mut bytes = 0;

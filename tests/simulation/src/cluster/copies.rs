@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_core::HistoryCopyRequest;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, LogOperation};
-use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
+use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use rand::RngExt;
 
 use super::SimCluster;
@@ -61,7 +61,7 @@ impl SimCluster {
         self.copies.fetches += 1;
         let id = COPY_FETCHES_AFTER + self.copies.fetches;
         let fetch = ReplicatorCoreEvent::Fetch {
-            id: FetchId(id),
+            id: OperationFetchId(id),
             from: call.request.first,
             to: call.request.last,
             bytes_max: COPIED_BYTES_MAX,
@@ -76,7 +76,7 @@ impl SimCluster {
     pub(super) fn fetched_for_copy(
         &mut self,
         source: NodeNumber,
-        id: FetchId,
+        id: OperationFetchId,
         operations: Vec<LogOperation>,
     ) {
         let (call, commit) = self.copies.pending.remove(&id.0).expect("a fetch has one answer");

@@ -8,7 +8,7 @@ use raftlog_core::{NodeInput, Proposal, ProposalBatch};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
-use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
+use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use rand::RngExt as _;
 
 use super::SimCluster;
@@ -157,7 +157,7 @@ impl SimCluster {
         };
         let from = OperationIndex(self.random.random_range(first.0..=last.0));
         let fetch = ReplicatorCoreEvent::Fetch {
-            id: FetchId(from.0),
+            id: OperationFetchId(from.0),
             from,
             to: last,
             bytes_max: 8 << 10,

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::scheduler::{
-    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, ParkedOperationSelection, ParkedState,
-    ParkedStatus, SchedulerParkingChange, SchedulerReport, SchedulerTakeover,
+    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
+    ExecutorCommandRejection, ParkedOperationSelection, ParkedRetryStatus, ParkedState,
+    SchedulerParkingChange,
 };
 use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
@@ -64,9 +65,9 @@ impl SimCluster {
 
     pub(super) fn report_changes(&mut self, number: NodeNumber, changes: Vec<SchedulerParkingChange>) {
         if !changes.is_empty() {
-            let report = SchedulerReport {
+            let report = DeliveryProgressReport {
                 changes,
-                ..SchedulerReport::default()
+                ..DeliveryProgressReport::default()
             };
             self.notify_replicator(
                 number,
@@ -118,7 +119,7 @@ impl SimCluster {
         }
     }
 
-    fn take_over(&mut self, number: NodeNumber, takeover: SchedulerTakeover, term: Option<Term>) {
+    fn take_over(&mut self, number: NodeNumber, takeover: DeliverySchedulerInitialState, term: Option<Term>) {
         let Some(replicator) = &self.pods[&number].replicator else {
             return;
         };
@@ -189,7 +190,7 @@ impl SimCluster {
             return;
         };
         let index = indexes[0];
-        let mut report = SchedulerReport::default();
+        let mut report = DeliveryProgressReport::default();
         if turn.parked.remove(&index) {
             turn.drops.insert(id, index);
             self.parking_checker(number).closed(index);
@@ -238,9 +239,9 @@ impl SimCluster {
         self.report_changes(number, changes);
     }
 
-    fn any_status(&mut self) -> ParkedStatus {
+    fn any_status(&mut self) -> ParkedRetryStatus {
         let states = [ParkedState::Waiting, ParkedState::Retrying, ParkedState::GivenUp];
-        ParkedStatus {
+        ParkedRetryStatus {
             state: states.choose(&mut self.random).copied().unwrap_or_default(),
             attempts: 1,
             error: "rejected".to_owned(),

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadIndexCounts, ReplicatorStreamEvent, SnapshotPolicy};
-use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
-use raftlog_history::LogConfig;
+use raftlog_executors::{ExecutionConfig, ExecutorKind, ExecutorPlacement};
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_replicate_log::{ConsumersControl, NodeHandshake, PROTOCOL_VERSION};
@@ -238,12 +238,12 @@ impl SimCluster {
             ExecutorKind::Log
         };
         let execute_on = if self.options.execute_on_leader {
-            ExecuteOn::Leader
+            ExecutorPlacement::Leader
         } else {
-            ExecuteOn::EveryNode
+            ExecutorPlacement::EveryNode
         };
         ReplicatorCoreConfig {
-            log: LogConfig {
+            log: ReplicatorLogConfig {
                 cache_bytes: bytes_max / 2,
                 unpersisted_bytes_max: bytes_max,
                 trailing_bytes,
@@ -252,7 +252,7 @@ impl SimCluster {
                 retain_all,
                 // So that small files with parked operations are rewritten.
                 write_bytes: if parks { bytes_max.min(1 << 20) } else { 1 << 20 },
-                ..LogConfig::new(number)
+                ..ReplicatorLogConfig::new(number)
             },
             execution: ExecutionConfig {
                 execute_on,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorStreamEvent};
 use raftlog_executors::ExecutorSnapshotState;
-use raftlog_history::{ForkExecutionPolicy, HistoryForkPoint, keep_shared};
+use raftlog_history::{HistoryForkPoint, RecoveryReexecutionPolicy, keep_shared};
 use raftlog_planted::without_bug;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
@@ -354,9 +354,9 @@ impl SimRecoveredMember {
         if let Some(fork) = fork {
             let execution = &self.config.execution;
             let executions = if execution.executor.has_state() || execution.parks {
-                ForkExecutionPolicy::Repeated
+                RecoveryReexecutionPolicy::Repeated
             } else {
-                ForkExecutionPolicy::Kept
+                RecoveryReexecutionPolicy::Kept
             };
             let mut keep = |new: &mut MemoryDisk| {
                 without_bug(|| keep_shared(&mut old, new, fork, executions, &mut |_| false))

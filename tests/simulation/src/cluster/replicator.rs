@@ -5,15 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_core::ReplicatorStreamEvent;
 use raftlog_executors::scheduler::SchedulerParkingChange;
-use raftlog_executors::{ExecutionNotice, ExecutorEvent, ExecutorRequest, OperationRun};
-use raftlog_history::{ErasureChunkSearch, LogNotice};
+use raftlog_executors::{ExecutorDiagnosticEvent, ExecutorEvent, ExecutorOperationBatch, ExecutorRequest};
+use raftlog_history::{ErasureChunkSearch, LogStorageNotice};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorPosition, ToReplicator,
 };
 use raftlog_replicator::core::{
-    FetchId, NodeStreamRejection, ReadIndexId, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorNotice,
-    ReplicatorStreamId,
+    NodeStreamRejection, OperationFetchId, ReadIndexId, ReplicatorCoreEffect, ReplicatorCoreEvent,
+    ReplicatorNotice, ReplicatorStreamId,
 };
 use raftlog_storage::{DiskIoOp, DiskOpId};
 use rand::RngExt;
@@ -191,17 +191,20 @@ impl SimCluster {
                 let what = format!("replicator {number} refuses its node: {rejection}");
                 self.record_check(violation("node and replicator belong together", what));
             }
-            ReplicatorCoreEffect::Notice(ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing {
-                last,
-                ..
-            })) => {
+            ReplicatorCoreEffect::Notice(ReplicatorNotice::Execution(
+                ExecutorDiagnosticEvent::ParkedMissing { last, .. },
+            )) => {
                 self.copies_missing(number, last);
             }
-            ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogNotice::Damaged { damaged, .. })) => {
+            ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogStorageNotice::Damaged {
+                damaged,
+                ..
+            })) => {
                 self.chunk_damaged(number, &damaged);
             }
             ReplicatorCoreEffect::Notice(notice) => {
-                if let ReplicatorNotice::Execution(ExecutionNotice::ExecutesAsLeader { .. }) = notice {
+                if let ReplicatorNotice::Execution(ExecutorDiagnosticEvent::ExecutesAsLeader { .. }) = notice
+                {
                     self.count(CoveragePoint::ExecutesForAll);
                 }
                 self.trace_line(|| notice.to_string());
@@ -308,8 +311,8 @@ impl SimCluster {
     }
 
     /// Passes operations to the executor, which reports after some time that all of them are executed, and sometimes a part before.
-    fn execute(&mut self, number: NodeNumber, run: OperationRun) {
-        let OperationRun {
+    fn execute(&mut self, number: NodeNumber, run: ExecutorOperationBatch) {
+        let ExecutorOperationBatch {
             operations,
             leader_term,
         } = run;
@@ -451,7 +454,7 @@ impl SimCluster {
             (index, &mut self.pod(number).replicator)
         {
             let fetch = ReplicatorCoreEvent::Fetch {
-                id: FetchId(index.0),
+                id: OperationFetchId(index.0),
                 from: index,
                 to: index,
                 bytes_max: 1,
@@ -463,7 +466,7 @@ impl SimCluster {
     fn fetched(
         &mut self,
         number: NodeNumber,
-        id: FetchId,
+        id: OperationFetchId,
         operations: Vec<LogOperation>,
         commit: OperationIndex,
     ) {

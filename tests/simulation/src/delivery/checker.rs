@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailureKind};
 use raftlog_executors::scheduler::{
-    AttemptId, ExecutorAdminCommand, OnFailure, ParkedState, SchedulerNotice, SchedulerParkingChange,
-    SchedulerReport,
+    DeliveryAttemptId, DeliveryProgressReport, DeliverySchedulerNotice, ExecutorAdminCommand, OnFailure,
+    ParkedState, SchedulerParkingChange,
 };
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -29,7 +29,7 @@ pub(super) struct DeliveryChecker<'a> {
 /// The observed state of the current scheduler.
 #[derive(Debug, Default)]
 struct SchedulerIncarnation<'a> {
-    running: BTreeMap<AttemptId, Vec<OperationIndex>>,
+    running: BTreeMap<DeliveryAttemptId, Vec<OperationIndex>>,
     /// The last operation of each subject that it has reported as executed.
     last_executed: BTreeMap<&'a str, OperationIndex>,
     not_before: BTreeMap<OperationIndex, MonotonicTime>,
@@ -48,7 +48,7 @@ struct OutageEvidenceModel {
     /// The latest attempt that has executed something.
     succeeded: u64,
     /// The number of each running attempt, and `succeeded` at its beginning.
-    running: BTreeMap<AttemptId, (u64, u64)>,
+    running: BTreeMap<DeliveryAttemptId, (u64, u64)>,
     /// `attempts` at the last failure of each operation.
     failed: BTreeMap<OperationIndex, u64>,
     /// Operations between whose last two failed attempts another attempt has begun and succeeded.
@@ -56,12 +56,17 @@ struct OutageEvidenceModel {
 }
 
 impl OutageEvidenceModel {
-    fn attempt(&mut self, id: AttemptId) {
+    fn attempt(&mut self, id: DeliveryAttemptId) {
         self.attempts += 1;
         self.running.insert(id, (self.attempts, self.succeeded));
     }
 
-    fn on_response(&mut self, id: AttemptId, indexes: &[OperationIndex], response: &DeliveryAttemptOutcomes) {
+    fn on_response(
+        &mut self,
+        id: DeliveryAttemptId,
+        indexes: &[OperationIndex],
+        response: &DeliveryAttemptOutcomes,
+    ) {
         let (number, succeeded_before) = self.running.remove(&id).expect("the attempt runs");
         for (position, &index) in indexes.iter().enumerate() {
             self.fail_alone.remove(&index);
@@ -124,7 +129,7 @@ impl<'a> DeliveryChecker<'a> {
     pub(super) fn attempt(
         &mut self,
         now: MonotonicTime,
-        id: AttemptId,
+        id: DeliveryAttemptId,
         operations: &[LogOperation],
         state: &SimParkingState,
     ) -> InvariantResult {
@@ -222,7 +227,7 @@ impl<'a> DeliveryChecker<'a> {
     pub(super) fn on_response(
         &mut self,
         now: MonotonicTime,
-        id: AttemptId,
+        id: DeliveryAttemptId,
         response: &DeliveryAttemptOutcomes,
     ) {
         let indexes = self.incarnation.running.remove(&id).expect("the attempt runs");
@@ -245,10 +250,10 @@ impl<'a> DeliveryChecker<'a> {
         self.done.insert(index);
     }
 
-    pub(super) fn notice(&mut self, notice: &SchedulerNotice) -> InvariantResult {
-        let (SchedulerNotice::Stopped(failure)
-        | SchedulerNotice::Skipped(failure)
-        | SchedulerNotice::Parks(failure)) = notice
+    pub(super) fn notice(&mut self, notice: &DeliverySchedulerNotice) -> InvariantResult {
+        let (DeliverySchedulerNotice::Stopped(failure)
+        | DeliverySchedulerNotice::Skipped(failure)
+        | DeliverySchedulerNotice::Parks(failure)) = notice
         else {
             return Ok(());
         };
@@ -256,7 +261,7 @@ impl<'a> DeliveryChecker<'a> {
         let is_rejected = self.scenario.poison(failure.index) == Some(PoisonMessageKind::Rejected);
         // Where failures are parked, only a user skips, and may also skip an operation for which there is no space.
         let parks = self.scenario.config.policy.on_failure == OnFailure::Park;
-        let is_commanded = parks && matches!(notice, SchedulerNotice::Skipped(_));
+        let is_commanded = parks && matches!(notice, DeliverySchedulerNotice::Skipped(_));
         let is_innocent =
             failure.failed.kind == DeliveryFailureKind::Permanent && !is_rejected && !is_commanded;
         check_invariant(
@@ -264,8 +269,8 @@ impl<'a> DeliveryChecker<'a> {
             "only the rejected operations of a batch are given up",
             what,
         )?;
-        self.incarnation.is_stopped |= matches!(notice, SchedulerNotice::Stopped(_));
-        if let SchedulerNotice::Parks(_) = notice {
+        self.incarnation.is_stopped |= matches!(notice, DeliverySchedulerNotice::Stopped(_));
+        if let DeliverySchedulerNotice::Parks(_) = notice {
             let attempts_max = self.scenario.config.policy.attempts_max;
             let is_given_up = failure.failed.kind == DeliveryFailureKind::Permanent
                 || attempts_max.is_some_and(|attempts_max| failure.attempts >= attempts_max);
@@ -284,7 +289,11 @@ impl<'a> DeliveryChecker<'a> {
     }
 
     /// `state` includes the report.
-    pub(super) fn report(&mut self, report: &SchedulerReport, state: &SimParkingState) -> InvariantResult {
+    pub(super) fn report(
+        &mut self,
+        report: &DeliveryProgressReport,
+        state: &SimParkingState,
+    ) -> InvariantResult {
         let mut executed: Vec<_> = report.results.iter().map(|(index, _)| *index).collect();
         for change in &report.changes {
             match change {

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_executors::scheduler::{
-    DeliveryScheduler, ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, SchedulerEffect,
-    SchedulerEvent, SchedulerTakeover,
+    DeliveryScheduler, DeliverySchedulerEffect, DeliverySchedulerEvent, DeliverySchedulerInitialState,
+    ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection,
 };
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -56,7 +56,7 @@ pub fn run_delivery(seed: u64, prints_story: bool) -> InvariantResult {
 #[derive(Debug)]
 enum DeliverySimEvent {
     /// An event for this incarnation of the scheduler.
-    Event(u64, SchedulerEvent),
+    Event(u64, DeliverySchedulerEvent),
     /// This incarnation of the scheduler gets the parked operations that it has requested.
     Load(u64, Vec<OperationIndex>),
     /// The changes of a command become durable, and this incarnation of the scheduler is notified.
@@ -91,9 +91,9 @@ struct DeliverySimRun<'a> {
 
 impl<'a> DeliverySimRun<'a> {
     fn new(scenario: &'a DeliverySimScenario, random: ChaCha8Rng, prints_story: bool) -> Self {
-        let takeover = SchedulerTakeover {
+        let takeover = DeliverySchedulerInitialState {
             may_park: true,
-            ..SchedulerTakeover::default()
+            ..DeliverySchedulerInitialState::default()
         };
         let mut run = Self {
             scenario,
@@ -177,7 +177,7 @@ impl<'a> DeliverySimRun<'a> {
             | DeliverySimEvent::Confirm(tenure, _)
                 if tenure != self.incarnation => {}
             DeliverySimEvent::Event(_, event) => {
-                if let SchedulerEvent::AttemptFinished { id, outcomes, .. } = &event {
+                if let DeliverySchedulerEvent::AttemptFinished { id, outcomes, .. } = &event {
                     self.checker.on_response(self.now, *id, outcomes);
                 }
                 self.scheduler.handle(self.now, event);
@@ -188,11 +188,12 @@ impl<'a> DeliverySimRun<'a> {
                     .iter()
                     .map(|index| self.scenario.operation(*index).clone());
                 self.scheduler
-                    .handle(self.now, SchedulerEvent::Loaded(operations.collect()));
+                    .handle(self.now, DeliverySchedulerEvent::Loaded(operations.collect()));
             }
             DeliverySimEvent::Confirm(_, id) => {
                 self.store.sync(self.store.unsynced());
-                self.scheduler.handle(self.now, SchedulerEvent::Confirmed(id));
+                self.scheduler
+                    .handle(self.now, DeliverySchedulerEvent::Confirmed(id));
             }
             DeliverySimEvent::Commit(commit) => self.commit = commit,
             DeliverySimEvent::Sync => self.store.sync(self.store.unsynced()),
@@ -256,7 +257,7 @@ impl<'a> DeliverySimRun<'a> {
         self.commands += 1;
         self.scheduler.handle(
             self.now,
-            SchedulerEvent::Command(ExecutorCommandId(self.commands), command),
+            DeliverySchedulerEvent::Command(ExecutorCommandId(self.commands), command),
         );
     }
 
@@ -291,16 +292,19 @@ impl<'a> DeliverySimRun<'a> {
         let run = self.committed(self.last_dispatched + 1, usize::MAX);
         if let Some(last) = run.last() {
             self.last_dispatched = last.index;
-            self.scheduler.handle(self.now, SchedulerEvent::Committed(run));
+            self.scheduler
+                .handle(self.now, DeliverySchedulerEvent::Committed(run));
         }
         let effects = self.scheduler.effects(self.now);
         for effect in &effects {
             match effect {
-                SchedulerEffect::Notice(notice) => {
+                DeliverySchedulerEffect::Notice(notice) => {
                     self.trace_line(|| format!("{notice:?}"));
                     self.checker.notice(notice)?;
                 }
-                SchedulerEffect::RecordDeadLetter { operation, .. } => self.checker.skips(operation.index),
+                DeliverySchedulerEffect::RecordDeadLetter { operation, .. } => {
+                    self.checker.skips(operation.index)
+                }
                 _ => {}
             }
         }
@@ -318,9 +322,9 @@ impl<'a> DeliverySimRun<'a> {
             .try_for_each(|effect| self.handle_effect(effect))
     }
 
-    fn handle_effect(&mut self, effect: SchedulerEffect) -> InvariantResult {
+    fn handle_effect(&mut self, effect: DeliverySchedulerEffect) -> InvariantResult {
         match effect {
-            SchedulerEffect::Attempt { id, operations, .. } => {
+            DeliverySchedulerEffect::Attempt { id, operations, .. } => {
                 self.trace_line(|| {
                     let named = operations.iter().map(|it| (it.index.0, it.subject()));
                     format!("{id:?} begins: {:?}", named.collect::<Vec<_>>())
@@ -335,22 +339,24 @@ impl<'a> DeliverySimRun<'a> {
                 };
                 let (outcomes, latency) = endpoint.call(&operations, &mut self.random);
                 let random = self.random.random();
-                let event = SchedulerEvent::AttemptFinished { id, outcomes, random };
+                let event = DeliverySchedulerEvent::AttemptFinished { id, outcomes, random };
                 self.schedule(
                     self.now + latency,
                     DeliverySimEvent::Event(self.incarnation, event),
                 );
             }
-            SchedulerEffect::Load(indexes) => self.soon(DeliverySimEvent::Load(self.incarnation, indexes)),
-            SchedulerEffect::LookAhead(from) => {
+            DeliverySchedulerEffect::Load(indexes) => {
+                self.soon(DeliverySimEvent::Load(self.incarnation, indexes))
+            }
+            DeliverySchedulerEffect::LookAhead(from) => {
                 let operations = self.committed(from, 6);
                 self.checker.looked_at(&operations);
                 self.soon(DeliverySimEvent::Event(
                     self.incarnation,
-                    SchedulerEvent::LookedAhead(operations),
+                    DeliverySchedulerEvent::LookedAhead(operations),
                 ));
             }
-            SchedulerEffect::RecordDeadLetter { operation, .. } => {
+            DeliverySchedulerEffect::RecordDeadLetter { operation, .. } => {
                 let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
                 let result = if is_full {
                     self.schedule(
@@ -364,10 +370,10 @@ impl<'a> DeliverySimRun<'a> {
                 let index = operation.index;
                 self.soon(DeliverySimEvent::Event(
                     self.incarnation,
-                    SchedulerEvent::DeadLetterRecorded { index, result },
+                    DeliverySchedulerEvent::DeadLetterRecorded { index, result },
                 ));
             }
-            SchedulerEffect::Notice(_) => {}
+            DeliverySchedulerEffect::Notice(_) => {}
         }
         Ok(())
     }
@@ -375,7 +381,7 @@ impl<'a> DeliverySimRun<'a> {
 
 fn describe(happening: &DeliverySimEvent) -> String {
     match happening {
-        DeliverySimEvent::Event(_, SchedulerEvent::LookedAhead(operations)) => {
+        DeliverySimEvent::Event(_, DeliverySchedulerEvent::LookedAhead(operations)) => {
             format!("LookedAhead {:?}", operations.first().map(|first| first.index))
         }
         other => format!("{other:?}"),

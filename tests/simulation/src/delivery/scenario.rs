@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
-use raftlog_executors::scheduler::{BatchLimit, ExecutorRetryPolicy, OnFailure, SchedulerConfig};
+use raftlog_executors::scheduler::{
+    DeliveryBatchByteLimit, DeliverySchedulerConfig, ExecutorRetryPolicy, OnFailure,
+};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -14,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 const OPERATIONS: usize = 160;
 /// Until this time, everything can fail.
 pub(super) const FAULTS_END: MonotonicTime = MonotonicTime(60_000_000);
-pub(super) const BATCH_LIMIT: BatchLimit = BatchLimit {
+pub(super) const BATCH_LIMIT: DeliveryBatchByteLimit = DeliveryBatchByteLimit {
     bytes: |operation| operation.data.len(),
     bytes_max: 1_000,
 };
@@ -29,7 +31,7 @@ pub(super) enum PoisonMessageKind {
 
 #[derive(Debug)]
 pub(super) struct DeliverySimScenario {
-    pub(super) config: SchedulerConfig,
+    pub(super) config: DeliverySchedulerConfig,
     /// The endpoint responds to each operation of a batch, like `exec` with lines.
     pub(super) responds_per_operation: bool,
     /// The share of attempts that fail for no reason.
@@ -49,13 +51,13 @@ fn one_of<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
 impl DeliverySimScenario {
     pub(super) fn draw(random: &mut ChaCha8Rng) -> Self {
         use OnFailure::{Park, Skip, Stop};
-        let defaults = SchedulerConfig::new(ExecutorRetryPolicy {
+        let defaults = DeliverySchedulerConfig::new(ExecutorRetryPolicy {
             wait_first: Duration::from_millis(50),
             wait_longest: Duration::from_secs(2),
             attempts_max: one_of(random, &[None, None, None, Some(3)]),
             on_failure: one_of(random, &[Stop, Skip, Park, Park, Park, Park]),
         });
-        let config = SchedulerConfig {
+        let config = DeliverySchedulerConfig {
             parallel: one_of(random, &[1, 1, 2, 8]),
             batch: one_of(random, &[None, None, Some(3), Some(8)]),
             park_after: one_of(random, &[1, 3, 5]),

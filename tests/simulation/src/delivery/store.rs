@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use raftlog_executors::scheduler::{ParkedEntry, SchedulerParkingChange, SchedulerReport, SchedulerTakeover};
+use raftlog_executors::scheduler::{
+    DeliveryProgressReport, DeliverySchedulerInitialState, ParkedOperationMetadata, SchedulerParkingChange,
+};
 use raftlog_raft::ids::OperationIndex;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimParkingState {
     pub(super) executed: OperationIndex,
-    pub(super) parked: BTreeMap<OperationIndex, ParkedEntry>,
+    pub(super) parked: BTreeMap<OperationIndex, ParkedOperationMetadata>,
     /// Dropped or skipped.
     pub(super) settled: BTreeSet<OperationIndex>,
 }
@@ -27,7 +29,7 @@ impl SimParkingState {
         };
         match change {
             SchedulerParkingChange::Parked { operation, status } => {
-                let entry = ParkedEntry {
+                let entry = ParkedOperationMetadata {
                     index: operation.index,
                     subject: operation.subject().to_owned(),
                     weight: operation.weight(),
@@ -63,7 +65,7 @@ pub(super) struct SimParkingStore {
 }
 
 impl SimParkingStore {
-    pub(super) fn take(&mut self, report: SchedulerReport) {
+    pub(super) fn take(&mut self, report: DeliveryProgressReport) {
         let changes = report
             .changes
             .into_iter()
@@ -84,10 +86,10 @@ impl SimParkingStore {
         }
     }
 
-    pub(super) fn crash(&mut self) -> SchedulerTakeover {
+    pub(super) fn crash(&mut self) -> DeliverySchedulerInitialState {
         self.unsynced.clear();
         self.current = self.durable.clone();
-        SchedulerTakeover {
+        DeliverySchedulerInitialState {
             parked: self.current.parked.values().cloned().collect(),
             settled: self
                 .current

@@ -22,23 +22,23 @@ use crate::settings::ValidatedConsumerSettings;
 use crate::stored::StoredConsumer;
 use crate::{AT_ONCE, ConsumerContext};
 use handlers::acks::AckHandler;
-use handlers::deployment::DeploymentHandler;
+use handlers::deployment::ConsumerWorkerRolloutHandler;
 use handlers::dispatch::LeaseDispatcher;
-use handlers::erasure::ErasureHandler;
-use handlers::loading::QueueLoader;
-use handlers::refill::RefillHandler;
-use handlers::scan::ScanHandler;
+use handlers::erasure::ConsumerErasureHandler;
+use handlers::loading::ConsumerQueueLoader;
+use handlers::refill::ConsumerQueueRefillHandler;
+use handlers::scan::ConsumerLogScanHandler;
 use parts::backlog::{CacheFullPolicy, DeliveryBacklog};
-use parts::checkpoints::CheckpointTracker;
+use parts::checkpoints::ConsumerCheckpointTracker;
 use parts::erasures::ConsumerErasureState;
-use parts::exclusions::WorkerExclusions;
+use parts::exclusions::WorkerSubjectExclusions;
 use parts::fairness::DispatchFairness;
-use parts::pending_count::PendingCounter;
+use parts::pending_count::ConsumerBacklogCounter;
 use parts::prefetch::PrefetchPolicy;
 use parts::pulls::{WaitingPull, WaitingPulls};
 use parts::reads::ConsumerReadState;
-use parts::reservations::WorkerReservations;
-use parts::schedule::PollSchedule;
+use parts::reservations::LastAttemptWorkerReservations;
+use parts::schedule::ConsumerWakeupSchedule;
 use parts::tokens::LeaseTokenIssuer;
 use parts::updates::PendingSettingsUpdates;
 use parts::workers::WorkerRegistry;
@@ -53,17 +53,17 @@ pub(crate) struct Consumer {
     backlog: DeliveryBacklog,
     reads: ConsumerReadState,
     prefetch: PrefetchPolicy,
-    pending: PendingCounter,
+    pending: ConsumerBacklogCounter,
     pulls: WaitingPulls,
     tokens: LeaseTokenIssuer,
     fairness: DispatchFairness,
     workers: WorkerRegistry,
-    exclusions: WorkerExclusions,
-    reservations: WorkerReservations,
+    exclusions: WorkerSubjectExclusions,
+    reservations: LastAttemptWorkerReservations,
     updates: PendingSettingsUpdates,
     erasures: ConsumerErasureState,
-    checkpoints: CheckpointTracker,
-    schedule: PollSchedule,
+    checkpoints: ConsumerCheckpointTracker,
+    schedule: ConsumerWakeupSchedule,
 }
 
 impl Consumer {
@@ -84,17 +84,17 @@ impl Consumer {
             backlog,
             reads,
             prefetch: PrefetchPolicy::default(),
-            pending: PendingCounter::default(),
+            pending: ConsumerBacklogCounter::default(),
             pulls: WaitingPulls::default(),
             tokens: LeaseTokenIssuer::new(context.token_prefix()),
             fairness: DispatchFairness::new(),
             workers: WorkerRegistry::default(),
-            exclusions: WorkerExclusions::default(),
-            reservations: WorkerReservations::default(),
+            exclusions: WorkerSubjectExclusions::default(),
+            reservations: LastAttemptWorkerReservations::default(),
             updates: PendingSettingsUpdates::default(),
             erasures: ConsumerErasureState::new(context.last_erasure),
-            checkpoints: CheckpointTracker::new(now),
-            schedule: PollSchedule::new(),
+            checkpoints: ConsumerCheckpointTracker::new(now),
+            schedule: ConsumerWakeupSchedule::new(),
         }
     }
 
@@ -106,9 +106,9 @@ impl Consumer {
         context: &mut ConsumerContext,
     ) -> Self {
         let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
-        QueueLoader::of(&mut consumer).load(now, &stored, context);
+        ConsumerQueueLoader::of(&mut consumer).load(now, &stored, context);
         consumer.updates = PendingSettingsUpdates::load(&stored);
-        consumer.checkpoints = CheckpointTracker::load(now, stored);
+        consumer.checkpoints = ConsumerCheckpointTracker::load(now, stored);
         consumer
     }
 
@@ -141,7 +141,7 @@ impl Consumer {
         &self.settings
     }
 
-    pub(crate) fn checkpoints(&self) -> &CheckpointTracker {
+    pub(crate) fn checkpoints(&self) -> &ConsumerCheckpointTracker {
         &self.checkpoints
     }
 
@@ -169,12 +169,12 @@ impl Consumer {
         !self.checkpoints.is_held() && !self.settings.is_paused
     }
 
-    /// See [`CheckpointTracker::may_have_changed`].
+    /// See [`ConsumerCheckpointTracker::may_have_changed`].
     pub(crate) fn may_have_changed(&self) -> bool {
         self.checkpoints.may_have_changed(&self.backlog)
     }
 
-    /// See [`CheckpointTracker::take_change`].
+    /// See [`ConsumerCheckpointTracker::take_change`].
     pub(crate) fn checkpoint(
         &mut self,
         now: MonotonicTime,
@@ -217,12 +217,16 @@ impl Consumer {
         self.schedule.wake();
         self.reads.note_result(now, read, &found);
         match &read.purpose {
-            ConsumerReadPurpose::Scan => ScanHandler::of(self).read_completed(now, read, found, context),
-            ConsumerReadPurpose::Refill(subject) => {
-                RefillHandler::of(self).refilled(now, subject, read.from, found);
+            ConsumerReadPurpose::Scan => {
+                ConsumerLogScanHandler::of(self).read_completed(now, read, found, context)
             }
-            ConsumerReadPurpose::RefillAll => RefillHandler::of(self).refilled_all(read.from, found),
-            ConsumerReadPurpose::Erasures => ErasureHandler::of(self).read_completed(now, found),
+            ConsumerReadPurpose::Refill(subject) => {
+                ConsumerQueueRefillHandler::of(self).refilled(now, subject, read.from, found);
+            }
+            ConsumerReadPurpose::RefillAll => {
+                ConsumerQueueRefillHandler::of(self).refilled_all(read.from, found)
+            }
+            ConsumerReadPurpose::Erasures => ConsumerErasureHandler::of(self).read_completed(now, found),
             ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {
                 self.pending
                     .read_completed(*number, read, &found, &mut self.backlog);
@@ -243,14 +247,14 @@ impl Consumer {
         self.backlog.release_due(&self.settings, context);
         self.prefetch.review(&self.backlog, &self.schedule, context);
         if self.workers.is_review_due() {
-            DeploymentHandler::of(self).review_workers(now);
+            ConsumerWorkerRolloutHandler::of(self).review_workers(now);
         }
         self.fairness.account_retries(now, &self.backlog, context);
         // During a handover, workers cannot extend their leases.
         if !self.checkpoints.has_begun_handover() {
             AckHandler::of(self).expire(now, context);
         }
-        ErasureHandler::of(self).disregard_erased_leases();
+        ConsumerErasureHandler::of(self).disregard_erased_leases();
         self.backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
         self.prefetch
             .open_recurring_queues(&mut self.backlog, budget, context);
@@ -272,10 +276,10 @@ impl Consumer {
     fn begin_reads(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
         self.reads.set_budget(budget);
         if !self.reads.is_backing_off(now) {
-            ErasureHandler::of(self).begin_read(context);
-            ScanHandler::of(self).begin_read(now, budget, context);
+            ConsumerErasureHandler::of(self).begin_read(context);
+            ConsumerLogScanHandler::of(self).begin_read(now, budget, context);
             if self.is_active() {
-                RefillHandler::of(self).begin_reads(budget, context);
+                ConsumerQueueRefillHandler::of(self).begin_reads(budget, context);
             }
         }
         self.pending

@@ -12,19 +12,19 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;
-use super::views::ConsumerViewKind;
-use super::{ConsumerEpoch, WaitingCallKind};
+use super::views::ConsumerInfoRequestKind;
+use super::{ConsumerLeaderEpochState, PendingConsumerCallKind};
 use crate::api::{
-    CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, changed_consumer,
-    require, start_of,
+    ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerRejection, Request, Response,
+    changed_consumer, require, start_of,
 };
 use crate::consumer::Consumer;
 use crate::consumer::handlers::acks::AckHandler;
-use crate::consumer::handlers::checkpoint::CheckpointHandler;
-use crate::consumer::handlers::commands::QueueCommandHandler;
-use crate::consumer::handlers::deployment::DeploymentHandler;
+use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
+use crate::consumer::handlers::commands::ConsumerQueueCommandHandler;
+use crate::consumer::handlers::deployment::ConsumerWorkerRolloutHandler;
 use crate::consumer::handlers::pulls::PullHandler;
-use crate::consumer::handlers::settings::SettingsHandler;
+use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::consumer::views::status::check_listing;
 use crate::owner;
 use crate::settings::{ValidatedConsumerSettings, check_name};
@@ -37,7 +37,7 @@ const OWNED_MAX: usize = 32;
 const WAITING_MAX: usize = 1_024;
 
 /// The step that follows once a call has been checked and applied.
-enum CallContinuation {
+enum ConsumerCallContinuation {
     /// The pull waits at its consumer, which responds to it.
     AwaitLease,
     /// The response to the acknowledgements is sent at once.
@@ -45,7 +45,7 @@ enum CallContinuation {
     /// The response is sent when all commands so far are committed.
     AwaitCommit(Box<Response>),
     /// The response has a status, which may need reads first.
-    AwaitView(ConsumerViewKind),
+    AwaitView(ConsumerInfoRequestKind),
     /// Nothing was applied, because the driver has to look up the start first.
     LookUpStart,
 }
@@ -101,14 +101,14 @@ fn check_level(
     }
 }
 
-impl ConsumerEpoch {
+impl ConsumerLeaderEpochState {
     pub(crate) fn call(
         &mut self,
         now: MonotonicTime,
         id: ConsumerCallId,
         mut call: ConsumerApiCall,
         context: &mut ConsumerContext,
-    ) -> CallAdmission {
+    ) -> ConsumerCallAdmission {
         let before = self.last_command;
         let is_busy = self.view_requests.len() + self.deferred_responses.len() >= WAITING_MAX;
         let busy = ConsumerRejection::Busy("too many calls about consumers are in progress: try again later");
@@ -119,32 +119,36 @@ impl ConsumerEpoch {
             self.begin_call(now, id, &mut call, context)
         };
         let kind = if self.last_command > before {
-            WaitingCallKind::Command
+            PendingConsumerCallKind::Command
         } else {
-            WaitingCallKind::Other
+            PendingConsumerCallKind::Other
         };
-        if let WaitingCallKind::Command = kind
+        if let PendingConsumerCallKind::Command = kind
             && let Some(name) = changed_consumer(&call.request)
         {
             self.uncommitted_commands.insert(name.clone(), self.last_command);
         }
         match next {
-            Ok(CallContinuation::AwaitLease) => {}
-            Ok(CallContinuation::Acknowledged(response)) => {
+            Ok(ConsumerCallContinuation::AwaitLease) => {}
+            Ok(ConsumerCallContinuation::Acknowledged(response)) => {
                 context.respond(id, Ok(Response::Acknowledge(response)));
             }
-            Ok(CallContinuation::AwaitCommit(response)) => self.respond_after_commit(id, kind, Ok(*response)),
-            Ok(CallContinuation::AwaitView(view)) => self.view(now, id, kind, view, call),
-            Ok(CallContinuation::LookUpStart) => return CallAdmission::StartNeeded(Box::new(call)),
+            Ok(ConsumerCallContinuation::AwaitCommit(response)) => {
+                self.respond_after_commit(id, kind, Ok(*response))
+            }
+            Ok(ConsumerCallContinuation::AwaitView(view)) => self.view(now, id, kind, view, call),
+            Ok(ConsumerCallContinuation::LookUpStart) => {
+                return ConsumerCallAdmission::StartNeeded(Box::new(call));
+            }
             // These rejections reveal no uncommitted command, so they need not wait.
             Err(rejection @ (ConsumerRejection::Invalid(_) | ConsumerRejection::Busy(_))) => {
                 context.respond(id, Err(rejection));
             }
             // The rejection of a worker's call would have to wait, and there is no room for that.
             Err(_) if is_busy => context.respond(id, Err(busy)),
-            Err(rejection) => self.respond_after_commit(id, WaitingCallKind::Other, Err(rejection)),
+            Err(rejection) => self.respond_after_commit(id, PendingConsumerCallKind::Other, Err(rejection)),
         }
-        CallAdmission::Accepted
+        ConsumerCallAdmission::Accepted
     }
 
     /// Checks a call, and applies it to the state in memory. A call that changes a consumer advances `last_command`.
@@ -154,12 +158,12 @@ impl ConsumerEpoch {
         id: ConsumerCallId,
         call: &mut ConsumerApiCall,
         context: &mut ConsumerContext,
-    ) -> Result<CallContinuation, ConsumerRejection> {
+    ) -> Result<ConsumerCallContinuation, ConsumerRejection> {
         if let Request::Acknowledge(request) = &mut call.request {
             let consumer = authorized_consumer(&mut self.consumers, &call.caller, &request.name)?;
             return AckHandler::of(consumer)
                 .acknowledge(now, std::mem::take(&mut request.acks), context)
-                .map(CallContinuation::Acknowledged);
+                .map(ConsumerCallContinuation::Acknowledged);
         }
         let caller = &call.caller;
         let command = self.next_command();
@@ -167,32 +171,34 @@ impl ConsumerEpoch {
             Request::Pull(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 PullHandler::of(consumer).pull(now, id, request, call.commit, call.time, context)?;
-                CallContinuation::AwaitLease
+                ConsumerCallContinuation::AwaitLease
             }
             Request::Declare(request) => self.declare(now, request, call, context)?,
-            Request::Get(request) => CallContinuation::AwaitView(ConsumerViewKind::One(request.name.clone())),
+            Request::Get(request) => {
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::One(request.name.clone()))
+            }
             Request::List(v1::ListConsumersRequest { subject: None }) => {
-                CallContinuation::AwaitView(ConsumerViewKind::All)
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::All)
             }
             Request::List(v1::ListConsumersRequest {
                 subject: Some(subject),
             }) => {
                 filter::check_queue_name(subject)?;
-                CallContinuation::AwaitView(ConsumerViewKind::Subject(Box::new(SubjectProgressQuery::new(
-                    subject,
-                ))))
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::Subject(Box::new(
+                    SubjectProgressQuery::new(subject),
+                )))
             }
             Request::Pause(request) => {
                 self.change_settings(now, caller, &request.name, |it| it.is_paused = true, context)?;
-                CallContinuation::AwaitView(ConsumerViewKind::Paused(request.name.clone()))
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::Paused(request.name.clone()))
             }
             Request::Resume(request) => {
                 self.change_settings(now, caller, &request.name, |it| it.is_paused = false, context)?;
-                CallContinuation::AwaitView(ConsumerViewKind::Resumed(request.name.clone()))
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::Resumed(request.name.clone()))
             }
             Request::Queues(request) => {
                 check_listing(request)?;
-                CallContinuation::AwaitView(ConsumerViewKind::Queues(request.clone()))
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::Queues(request.clone()))
             }
             Request::Delete(request) => {
                 authorized_consumer(&mut self.consumers, caller, &request.name)?;
@@ -200,21 +206,24 @@ impl ConsumerEpoch {
                 if let Some((name, consumer)) = self.consumers.remove_entry(request.name.as_str()) {
                     for pull in consumer.end(context) {
                         let rejection = ConsumerRejection::NoSuchConsumer(request.name.clone());
-                        self.respond_after_commit(pull, WaitingCallKind::Other, Err(rejection));
+                        self.respond_after_commit(pull, PendingConsumerCallKind::Other, Err(rejection));
                     }
                     self.deleted.insert(name);
                 }
-                CallContinuation::AwaitCommit(Box::new(Response::Delete(v1::DeleteConsumerResponse {})))
+                ConsumerCallContinuation::AwaitCommit(Box::new(Response::Delete(
+                    v1::DeleteConsumerResponse {},
+                )))
             }
             Request::Retry(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let queues = QueueCommandHandler::of(consumer).retry(now, command?, request, context)?;
+                let queues =
+                    ConsumerQueueCommandHandler::of(consumer).retry(now, command?, request, context)?;
                 self.queues_changed(queues, Response::Retry(v1::RetryQueuesResponse { queues }))
             }
             Request::Drop(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let response =
-                    QueueCommandHandler::of(consumer).drop_operations(now, command?, request, context)?;
+                let response = ConsumerQueueCommandHandler::of(consumer)
+                    .drop_operations(now, command?, request, context)?;
                 self.queues_changed(response.queues, Response::Drop(response))
             }
             Request::Redeliver(request) => {
@@ -222,35 +231,36 @@ impl ConsumerEpoch {
                 match &call.start {
                     Some(Err(rejection)) => return Err(rejection.clone()),
                     None if (1..=call.commit.0).contains(&request.from_index) => {
-                        return Ok(CallContinuation::LookUpStart);
+                        return Ok(ConsumerCallContinuation::LookUpStart);
                     }
                     _ => {}
                 }
-                let queues = QueueCommandHandler::of(consumer).redeliver(now, command?, request, context)?;
+                let queues =
+                    ConsumerQueueCommandHandler::of(consumer).redeliver(now, command?, request, context)?;
                 self.queues_changed(queues, Response::Redeliver(v1::RedeliverResponse { queues }))
             }
             Request::Reset(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 let Some(position) = position_of(call)? else {
-                    return Ok(CallContinuation::LookUpStart);
+                    return Ok(ConsumerCallContinuation::LookUpStart);
                 };
                 self.last_command = command?;
                 let mut settings = consumer.settings().clone();
                 settings.start = start_of(&call.request);
                 consumer.reset(now, settings, position, context);
-                CheckpointHandler::of(consumer).hold(self.last_command);
-                CallContinuation::AwaitView(ConsumerViewKind::Reset(request.name.clone()))
+                ConsumerCheckpointHandler::of(consumer).hold(self.last_command);
+                ConsumerCallContinuation::AwaitView(ConsumerInfoRequestKind::Reset(request.name.clone()))
             }
             Request::Acknowledge(_) => unreachable!("it was handled above"),
         })
     }
 
     /// Ends a call that has changed this many queues. It is a command only if there are any.
-    fn queues_changed(&mut self, queues: u32, response: Response) -> CallContinuation {
+    fn queues_changed(&mut self, queues: u32, response: Response) -> ConsumerCallContinuation {
         if queues > 0 {
             self.last_command += 1;
         }
-        CallContinuation::AwaitCommit(Box::new(response))
+        ConsumerCallContinuation::AwaitCommit(Box::new(response))
     }
 
     /// Changes the settings of a consumer. That is a command only if they differ afterwards.
@@ -269,8 +279,8 @@ impl ConsumerEpoch {
         check_level(&settings, context)?;
         if settings != *consumer.settings() {
             self.last_command = command?;
-            SettingsHandler::of(consumer).configure(now, settings, context);
-            CheckpointHandler::of(consumer).hold(self.last_command);
+            ConsumerSettingsHandler::of(consumer).configure(now, settings, context);
+            ConsumerCheckpointHandler::of(consumer).hold(self.last_command);
         }
         Ok(())
     }
@@ -293,7 +303,7 @@ impl ConsumerEpoch {
         request: &v1::DeclareConsumerRequest,
         call: &ConsumerApiCall,
         context: &mut ConsumerContext,
-    ) -> Result<CallContinuation, ConsumerRejection> {
+    ) -> Result<ConsumerCallContinuation, ConsumerRejection> {
         let name = &request.name;
         let caller = &call.caller;
         let command = self.next_command();
@@ -314,16 +324,17 @@ impl ConsumerEpoch {
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         settings.filter = match &declared_filter {
             Some(declared) if request.update => {
-                DeploymentHandler::of(consumer).filter_after_update(&worker, declared)
+                ConsumerWorkerRolloutHandler::of(consumer).filter_after_update(&worker, declared)
             }
-            Some(declared) if !DeploymentHandler::of(consumer).accepts_filter(declared) => {
+            Some(declared) if !ConsumerWorkerRolloutHandler::of(consumer).accepts_filter(declared) => {
                 return Err(ConsumerRejection::FilterMismatch(name.clone()));
             }
             _ => Arc::clone(&consumer.settings().filter),
         };
         let declared_delay = given.delay_milliseconds.map(Duration::from_millis);
         if let Some(declared) = declared_delay {
-            settings.delay = DeploymentHandler::of(consumer).delay_after(request, &worker, declared)?;
+            settings.delay =
+                ConsumerWorkerRolloutHandler::of(consumer).delay_after(request, &worker, declared)?;
         }
         if settings != *consumer.settings() {
             self.last_command = command?;
@@ -331,10 +342,10 @@ impl ConsumerEpoch {
                 // The permissions and filters of the waiting pulls were checked against the earlier settings.
                 PullHandler::of(consumer).end_all_without_leases(context);
             }
-            SettingsHandler::of(consumer).configure(now, settings, context);
-            CheckpointHandler::of(consumer).hold(self.last_command);
+            ConsumerSettingsHandler::of(consumer).configure(now, settings, context);
+            ConsumerCheckpointHandler::of(consumer).hold(self.last_command);
         }
-        let mut deployment = DeploymentHandler::of(consumer);
+        let mut deployment = ConsumerWorkerRolloutHandler::of(consumer);
         deployment.note_declaration(now, &worker, declared_filter.clone(), declared_delay);
         if let Some(declared) = declared_delay {
             deployment.note_delay(request, worker.clone(), declared);
@@ -342,10 +353,12 @@ impl ConsumerEpoch {
         if let Some(declared) = declared_filter.filter(|_| request.update) {
             deployment.note_update(worker, declared);
         }
-        Ok(CallContinuation::AwaitView(ConsumerViewKind::Declared {
-            name: name.clone(),
-            created: false,
-        }))
+        Ok(ConsumerCallContinuation::AwaitView(
+            ConsumerInfoRequestKind::Declared {
+                name: name.clone(),
+                created: false,
+            },
+        ))
     }
 
     fn create(
@@ -356,14 +369,14 @@ impl ConsumerEpoch {
         worker: &WorkerName,
         call: &ConsumerApiCall,
         context: &mut ConsumerContext,
-    ) -> Result<CallContinuation, ConsumerRejection> {
+    ) -> Result<ConsumerCallContinuation, ConsumerRejection> {
         let caller = &call.caller;
         access::may_name(caller, name)?;
         let settings =
             access::authorize_declaration(caller, &ValidatedConsumerSettings::new(owner::of(caller)), given)?;
         check_level(&settings, context)?;
         let Some(position) = position_of(call)? else {
-            return Ok(CallContinuation::LookUpStart);
+            return Ok(ConsumerCallContinuation::LookUpStart);
         };
         if self.consumers.len() >= GROUPS_MAX {
             return Err(ConsumerRejection::TooManyConsumers("the cluster", GROUPS_MAX));
@@ -380,12 +393,19 @@ impl ConsumerEpoch {
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         let mut consumer = Consumer::new(now, name.into(), settings, position, context);
         let declared_delay = given.delay_milliseconds.map(Duration::from_millis);
-        DeploymentHandler::of(&mut consumer).note_declaration(now, worker, declared_filter, declared_delay);
-        CheckpointHandler::of(&mut consumer).hold(self.last_command);
+        ConsumerWorkerRolloutHandler::of(&mut consumer).note_declaration(
+            now,
+            worker,
+            declared_filter,
+            declared_delay,
+        );
+        ConsumerCheckpointHandler::of(&mut consumer).hold(self.last_command);
         self.consumers.insert(name.into(), consumer);
-        Ok(CallContinuation::AwaitView(ConsumerViewKind::Declared {
-            name: name.to_owned(),
-            created: true,
-        }))
+        Ok(ConsumerCallContinuation::AwaitView(
+            ConsumerInfoRequestKind::Declared {
+                name: name.to_owned(),
+                created: true,
+            },
+        ))
     }
 }

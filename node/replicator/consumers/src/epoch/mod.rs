@@ -21,21 +21,21 @@ use raftlog_time::MonotonicTime;
 
 use crate::api::{ConsumerCallId, ConsumerRejection, Response};
 use crate::consumer::Consumer;
-use crate::consumer::handlers::checkpoint::CheckpointHandler;
-use crate::consumer::handlers::deployment::DeploymentHandler;
-use crate::consumer::handlers::erasure::ErasureHandler;
+use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
+use crate::consumer::handlers::deployment::ConsumerWorkerRolloutHandler;
+use crate::consumer::handlers::erasure::ConsumerErasureHandler;
 use crate::consumer::handlers::pulls::PullHandler;
-use crate::consumer::handlers::settings::SettingsHandler;
+use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
 use crate::{AT_ONCE, CHECKPOINT_INTERVAL, ConsumerContext, POSITION_INTERVAL, stored};
-use views::ConsumerViewRequest;
+use views::PendingConsumerInfoRequest;
 
 /// This many consumers get a whole [`ConsumerLimits::cache_bytes`](crate::ConsumerLimits::cache_bytes) each.
 const FULL_CACHES: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum EpochPhase {
+enum ConsumerLeaderEpochPhase {
     Serving,
     /// Calls are rejected, and the last checkpoints are being sent, because leadership is about to move or this process to stop.
     HandingOver,
@@ -45,7 +45,7 @@ enum EpochPhase {
 
 /// The memory for the operations of one active consumer.
 #[derive(Debug, Clone, Copy)]
-struct CacheBudgets {
+struct ConsumerCacheBudgets {
     usual: usize,
     /// For a consumer that prefetches the operations of many subjects.
     prefetch: usize,
@@ -53,7 +53,7 @@ struct CacheBudgets {
 
 /// Tells how a waiting call fails if the epoch ends.
 #[derive(Debug, Clone, Copy)]
-enum WaitingCallKind {
+enum PendingConsumerCallKind {
     /// The call has changed a consumer. Its checkpoint may still be committed, so its outcome is unknown.
     Command,
     /// The call has changed nothing.
@@ -62,17 +62,17 @@ enum WaitingCallKind {
 
 /// A response that waits for the commit of a command.
 #[derive(Debug)]
-struct DeferredResponse {
+struct ConsumerReplyAwaitingCommit {
     command: u64,
     id: ConsumerCallId,
-    kind: WaitingCallKind,
+    kind: PendingConsumerCallKind,
     response: Result<Response, ConsumerRejection>,
 }
 
 #[derive(Debug)]
-pub(crate) struct ConsumerEpoch {
+pub(crate) struct ConsumerLeaderEpochState {
     number: u64,
-    phase: EpochPhase,
+    phase: ConsumerLeaderEpochPhase,
     consumers: BTreeMap<Arc<str>, Consumer>,
     /// Consumers that the next checkpoint removes. None of them is in `consumers`.
     deleted: BTreeSet<Arc<str>>,
@@ -94,12 +94,12 @@ pub(crate) struct ConsumerEpoch {
     next_positions: MonotonicTime,
     /// The log or a disk is too full for checkpoints.
     is_full: bool,
-    view_requests: Vec<ConsumerViewRequest>,
+    view_requests: Vec<PendingConsumerInfoRequest>,
     /// In ascending order of their commands.
-    deferred_responses: VecDeque<DeferredResponse>,
+    deferred_responses: VecDeque<ConsumerReplyAwaitingCommit>,
 }
 
-impl ConsumerEpoch {
+impl ConsumerLeaderEpochState {
     pub(crate) fn begin(
         now: MonotonicTime,
         number: u64,
@@ -111,7 +111,7 @@ impl ConsumerEpoch {
             consumers.map(|(name, stored)| (Arc::clone(&name), Consumer::load(now, name, stored, context)));
         Ok(Self {
             number,
-            phase: EpochPhase::Serving,
+            phase: ConsumerLeaderEpochPhase::Serving,
             consumers: consumers.collect(),
             deleted: BTreeSet::new(),
             last_command: 0,
@@ -137,12 +137,16 @@ impl ConsumerEpoch {
             .collect();
         calls.extend(self.view_requests.iter().map(|viewer| (viewer.id, viewer.kind)));
         for consumer in self.consumers.into_values() {
-            calls.extend(consumer.end(context).map(|id| (id, WaitingCallKind::Other)));
+            calls.extend(
+                consumer
+                    .end(context)
+                    .map(|id| (id, PendingConsumerCallKind::Other)),
+            );
         }
         for (id, kind) in calls {
             let rejection = match kind {
-                WaitingCallKind::Command => ConsumerRejection::LeadershipLost,
-                WaitingCallKind::Other => ConsumerRejection::NotLeading,
+                PendingConsumerCallKind::Command => ConsumerRejection::LeadershipLost,
+                PendingConsumerCallKind::Other => ConsumerRejection::NotLeading,
             };
             context.respond(id, Err(rejection));
         }
@@ -156,7 +160,7 @@ impl ConsumerEpoch {
         self.uncommitted_commands
             .retain(|_, command| *command > self.committed_command);
         for consumer in self.consumers.values_mut() {
-            CheckpointHandler::of(consumer).commands_committed(self.committed_command);
+            ConsumerCheckpointHandler::of(consumer).commands_committed(self.committed_command);
         }
     }
 
@@ -170,10 +174,10 @@ impl ConsumerEpoch {
         if !self.is_serving() {
             return;
         }
-        self.phase = EpochPhase::HandingOver;
+        self.phase = ConsumerLeaderEpochPhase::HandingOver;
         if context.has_log_clock() {
             for consumer in self.consumers.values_mut() {
-                CheckpointHandler::of(consumer).hand_over_leases();
+                ConsumerCheckpointHandler::of(consumer).hand_over_leases();
             }
         }
     }
@@ -188,9 +192,9 @@ impl ConsumerEpoch {
     /// Whether a handover has begun, and its last checkpoint may still be committed.
     pub(crate) fn is_storing_last_state(&self) -> bool {
         match self.phase {
-            EpochPhase::Serving => false,
-            EpochPhase::HandingOver => !self.is_full,
-            EpochPhase::HandedOver => !self.is_full && self.in_flight.is_some(),
+            ConsumerLeaderEpochPhase::Serving => false,
+            ConsumerLeaderEpochPhase::HandingOver => !self.is_full,
+            ConsumerLeaderEpochPhase::HandedOver => !self.is_full && self.in_flight.is_some(),
         }
     }
 
@@ -199,7 +203,7 @@ impl ConsumerEpoch {
     }
 
     pub(crate) fn is_serving(&self) -> bool {
-        self.phase == EpochPhase::Serving
+        self.phase == ConsumerLeaderEpochPhase::Serving
     }
 
     pub(crate) fn has_waiting_clients(&self) -> bool {
@@ -216,7 +220,7 @@ impl ConsumerEpoch {
 
     pub(crate) fn forget_operations(&mut self, context: &mut ConsumerContext) {
         for consumer in self.consumers.values_mut() {
-            ErasureHandler::of(consumer).forget_operations(context);
+            ConsumerErasureHandler::of(consumer).forget_operations(context);
         }
         self.prepare_views_again();
     }
@@ -248,14 +252,14 @@ impl ConsumerEpoch {
     }
 
     pub(crate) fn poll(&mut self, now: MonotonicTime, commit: OperationIndex, context: &mut ConsumerContext) {
-        if self.phase == EpochPhase::HandingOver {
+        if self.phase == ConsumerLeaderEpochPhase::HandingOver {
             self.store_positions_through(commit);
         }
         if now >= self.next_positions {
             self.next_positions = now + POSITION_INTERVAL;
             for consumer in self.consumers.values_mut() {
-                CheckpointHandler::of(consumer).follow_commit(now, commit);
-                DeploymentHandler::of(consumer).review_workers(now);
+                ConsumerCheckpointHandler::of(consumer).follow_commit(now, commit);
+                ConsumerWorkerRolloutHandler::of(consumer).review_workers(now);
             }
             if self.is_serving() && !self.is_full {
                 self.complete_updates(now, context);
@@ -263,10 +267,10 @@ impl ConsumerEpoch {
         }
         let budgets = self.budgets(context);
         for consumer in self.consumers.values_mut() {
-            if self.phase != EpochPhase::Serving {
+            if self.phase != ConsumerLeaderEpochPhase::Serving {
                 PullHandler::of(consumer).reject_all(ConsumerRejection::NotLeading, context);
             }
-            CheckpointHandler::of(consumer).store_position_through(self.store_through);
+            ConsumerCheckpointHandler::of(consumer).store_position_through(self.store_through);
             if now >= consumer.deadline() {
                 let budget = if consumer.is_prefetching() {
                     budgets.prefetch
@@ -292,7 +296,7 @@ impl ConsumerEpoch {
     }
 
     /// Divides the memory among the active consumers. Those that prefetch share what the others leave.
-    fn budgets(&self, context: &ConsumerContext) -> CacheBudgets {
+    fn budgets(&self, context: &ConsumerContext) -> ConsumerCacheBudgets {
         let count =
             |is_counted: fn(&Consumer) -> bool| self.consumers.values().filter(|it| is_counted(it)).count();
         let active = count(Consumer::is_active);
@@ -300,18 +304,20 @@ impl ConsumerEpoch {
         let usual = all / active.max(FULL_CACHES);
         let unused = all - usual * active;
         let prefetch = usual + unused / count(Consumer::is_prefetching).max(1);
-        CacheBudgets { usual, prefetch }
+        ConsumerCacheBudgets { usual, prefetch }
     }
 
     /// Removes the entries and delays that no worker has had for long. That is a command, like the update that has asked for it.
     fn complete_updates(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         for (name, consumer) in &mut self.consumers {
-            if let Some(settings) = DeploymentHandler::of(consumer).settings_without_old_workers(now) {
+            if let Some(settings) =
+                ConsumerWorkerRolloutHandler::of(consumer).settings_without_old_workers(now)
+            {
                 self.last_command += 1;
                 self.uncommitted_commands
                     .insert(name.to_string(), self.last_command);
-                SettingsHandler::of(consumer).configure(now, settings, context);
-                CheckpointHandler::of(consumer).hold(self.last_command);
+                ConsumerSettingsHandler::of(consumer).configure(now, settings, context);
+                ConsumerCheckpointHandler::of(consumer).hold(self.last_command);
             }
         }
     }
@@ -331,8 +337,10 @@ impl ConsumerEpoch {
         let is_wanted =
             self.committed_command < self.last_command || (self.wants_checkpoint && !self.is_full);
         match self.phase {
-            EpochPhase::HandingOver if self.in_flight.is_none() => AT_ONCE,
-            EpochPhase::Serving if self.in_flight.is_none() && is_wanted => self.next_checkpoint,
+            ConsumerLeaderEpochPhase::HandingOver if self.in_flight.is_none() => AT_ONCE,
+            ConsumerLeaderEpochPhase::Serving if self.in_flight.is_none() && is_wanted => {
+                self.next_checkpoint
+            }
             _ => MonotonicTime::NEVER,
         }
     }
@@ -369,7 +377,8 @@ impl ConsumerEpoch {
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);
         self.next_checkpoint = now + CHECKPOINT_INTERVAL;
         let is_handover_due = |consumer: &Consumer| consumer.checkpoints().is_handover_due();
-        let is_last = self.phase == EpochPhase::HandingOver && !self.consumers.values().any(is_handover_due);
+        let is_last = self.phase == ConsumerLeaderEpochPhase::HandingOver
+            && !self.consumers.values().any(is_handover_due);
         if changes.0.is_empty() && !is_last {
             return;
         }
@@ -383,7 +392,7 @@ impl ConsumerEpoch {
             self.committed_command
         });
         if is_last {
-            self.phase = EpochPhase::HandedOver;
+            self.phase = ConsumerLeaderEpochPhase::HandedOver;
         }
         context
             .effects
@@ -398,10 +407,10 @@ impl ConsumerEpoch {
     fn respond_after_commit(
         &mut self,
         id: ConsumerCallId,
-        kind: WaitingCallKind,
+        kind: PendingConsumerCallKind,
         response: Result<Response, ConsumerRejection>,
     ) {
-        self.deferred_responses.push_back(DeferredResponse {
+        self.deferred_responses.push_back(ConsumerReplyAwaitingCommit {
             command: self.last_command,
             id,
             kind,

@@ -10,7 +10,7 @@ use raftlog_raft::ids::OperationIndex;
 use crate::ConsumerContext;
 use crate::api::{ConsumerCallId, ConsumerRejection};
 use crate::consumer::Consumer;
-use crate::consumer::views::subject::{SubjectProgressStep, SubjectProgressView};
+use crate::consumer::views::subject::{SubjectProgressQueryStep, SubjectProgressView};
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadRequest, ConsumerReadResult};
 
@@ -68,10 +68,10 @@ impl SubjectProgressQuery {
             };
             self.read = None;
             match search {
-                Some(SubjectProgressStep::Ended(progress)) => {
+                Some(SubjectProgressQueryStep::Ended(progress)) => {
                     self.responses.insert(Arc::clone(name), progress);
                 }
-                Some(SubjectProgressStep::NeedsRead(read)) => {
+                Some(SubjectProgressQueryStep::NeedsRead(read)) => {
                     context.effects.push(ConsumerEffect::Read(read.clone()));
                     self.read = Some((read, None));
                     return false;

@@ -8,7 +8,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;
-use super::{ConsumerEpoch, WaitingCallKind};
+use super::{ConsumerLeaderEpochState, PendingConsumerCallKind};
 use crate::api::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Response};
 use crate::consumer::Consumer;
 use crate::consumer::views::status::ConsumerStatusView;
@@ -23,7 +23,7 @@ const SEARCH_WAIT: Duration = Duration::from_secs(5);
 
 /// The view that a call asks for, with the name of the consumer.
 #[derive(Debug)]
-pub(super) enum ConsumerViewKind {
+pub(super) enum ConsumerInfoRequestKind {
     Declared { name: String, created: bool },
     Reset(String),
     Paused(String),
@@ -36,54 +36,56 @@ pub(super) enum ConsumerViewKind {
 
 /// A call that waits for its view.
 #[derive(Debug)]
-pub(super) struct ConsumerViewRequest {
+pub(super) struct PendingConsumerInfoRequest {
     pub(super) id: ConsumerCallId,
-    pub(super) kind: WaitingCallKind,
+    pub(super) kind: PendingConsumerCallKind,
     /// It waits for an exact status until this time.
     status_until: MonotonicTime,
     /// The next time at which its response may be due.
     pub(super) until: MonotonicTime,
-    view: ConsumerViewKind,
+    view: ConsumerInfoRequestKind,
     caller: ConsumerCaller,
     /// The view has to cover the operations up to this index.
     commit: OperationIndex,
 }
 
-impl ConsumerViewRequest {
+impl PendingConsumerInfoRequest {
     /// The name of the consumer that the call asks for, or `None` if it asks for all.
     fn name(&self) -> Option<&str> {
         match &self.view {
-            ConsumerViewKind::Declared { name, .. }
-            | ConsumerViewKind::Reset(name)
-            | ConsumerViewKind::Paused(name)
-            | ConsumerViewKind::Resumed(name)
-            | ConsumerViewKind::One(name)
-            | ConsumerViewKind::Queues(v1::ListQueuesRequest { name, .. }) => Some(name),
-            ConsumerViewKind::All | ConsumerViewKind::Subject(_) => None,
+            ConsumerInfoRequestKind::Declared { name, .. }
+            | ConsumerInfoRequestKind::Reset(name)
+            | ConsumerInfoRequestKind::Paused(name)
+            | ConsumerInfoRequestKind::Resumed(name)
+            | ConsumerInfoRequestKind::One(name)
+            | ConsumerInfoRequestKind::Queues(v1::ListQueuesRequest { name, .. }) => Some(name),
+            ConsumerInfoRequestKind::All | ConsumerInfoRequestKind::Subject(_) => None,
         }
     }
 
     /// Whether the response has the status of this consumer.
     fn shows(&self, name: &str, consumer: &Consumer) -> bool {
         let is_asked_for = match &self.view {
-            ConsumerViewKind::Subject(view) => filter::matches(&consumer.settings().filter, &view.subject),
+            ConsumerInfoRequestKind::Subject(view) => {
+                filter::matches(&consumer.settings().filter, &view.subject)
+            }
             _ => self.name().is_none_or(|own| own == name),
         };
         is_asked_for && access::may_view(&self.caller, consumer.settings()).is_ok()
     }
 }
 
-impl ConsumerEpoch {
+impl ConsumerLeaderEpochState {
     /// Has a call wait for its view, and asks its consumers for the reads that the view needs.
     pub(super) fn view(
         &mut self,
         now: MonotonicTime,
         id: ConsumerCallId,
-        kind: WaitingCallKind,
-        view: ConsumerViewKind,
+        kind: PendingConsumerCallKind,
+        view: ConsumerInfoRequestKind,
         call: ConsumerApiCall,
     ) {
-        let viewer = ConsumerViewRequest {
+        let viewer = PendingConsumerInfoRequest {
             id,
             kind,
             until: now + WAIT_MAX,
@@ -103,7 +105,7 @@ impl ConsumerEpoch {
     /// Requests the reads of the views again, after the consumers have abandoned them.
     pub(super) fn prepare_views_again(&mut self) {
         for viewer in &mut self.view_requests {
-            if let ConsumerViewKind::Subject(view) = &mut viewer.view {
+            if let ConsumerInfoRequestKind::Subject(view) = &mut viewer.view {
                 view.restart();
             }
             for (name, consumer) in &mut self.consumers {
@@ -121,7 +123,7 @@ impl ConsumerEpoch {
         found: ConsumerReadResult,
     ) {
         let viewer = self.view_requests.iter_mut().find(|viewer| viewer.id == call);
-        if let Some(ConsumerViewKind::Subject(view)) = viewer.map(|viewer| &mut viewer.view) {
+        if let Some(ConsumerInfoRequestKind::Subject(view)) = viewer.map(|viewer| &mut viewer.view) {
             view.read_completed(read, found);
         }
     }
@@ -130,7 +132,7 @@ impl ConsumerEpoch {
     fn advance(
         &self,
         now: MonotonicTime,
-        viewer: &mut ConsumerViewRequest,
+        viewer: &mut PendingConsumerInfoRequest,
         context: &mut ConsumerContext,
     ) -> bool {
         let shown: Vec<_> = self
@@ -145,7 +147,7 @@ impl ConsumerEpoch {
         if now < viewer.status_until && !shown.iter().all(|(_, consumer)| is_exact(consumer)) {
             return false;
         }
-        let ConsumerViewKind::Subject(view) = &mut viewer.view else {
+        let ConsumerInfoRequestKind::Subject(view) = &mut viewer.view else {
             return true;
         };
         if now >= viewer.status_until {
@@ -178,7 +180,7 @@ impl ConsumerEpoch {
     fn response(
         &self,
         now: MonotonicTime,
-        viewer: &ConsumerViewRequest,
+        viewer: &PendingConsumerInfoRequest,
         context: &ConsumerContext,
     ) -> Result<Response, ConsumerRejection> {
         if !viewer.caller.views_all {
@@ -196,31 +198,35 @@ impl ConsumerEpoch {
             |consumer: &Consumer| ConsumerStatusView::of(consumer).describe(now, viewer.commit, context);
         let one = |name| find(name).map(describe).map(Some);
         Ok(match &viewer.view {
-            ConsumerViewKind::Declared { name, created } => Response::Declare(v1::DeclareConsumerResponse {
-                consumer: one(name)?,
-                created: *created,
-            }),
-            ConsumerViewKind::Reset(name) => {
+            ConsumerInfoRequestKind::Declared { name, created } => {
+                Response::Declare(v1::DeclareConsumerResponse {
+                    consumer: one(name)?,
+                    created: *created,
+                })
+            }
+            ConsumerInfoRequestKind::Reset(name) => {
                 Response::Reset(v1::ResetConsumerResponse { consumer: one(name)? })
             }
-            ConsumerViewKind::Paused(name) => {
+            ConsumerInfoRequestKind::Paused(name) => {
                 Response::Pause(v1::PauseConsumerResponse { consumer: one(name)? })
             }
-            ConsumerViewKind::Resumed(name) => {
+            ConsumerInfoRequestKind::Resumed(name) => {
                 Response::Resume(v1::ResumeConsumerResponse { consumer: one(name)? })
             }
-            ConsumerViewKind::One(name) => Response::Get(v1::GetConsumerResponse { consumer: one(name)? }),
-            ConsumerViewKind::Queues(request) => {
+            ConsumerInfoRequestKind::One(name) => {
+                Response::Get(v1::GetConsumerResponse { consumer: one(name)? })
+            }
+            ConsumerInfoRequestKind::Queues(request) => {
                 let consumer = find(&request.name)?;
                 Response::Queues(ConsumerStatusView::of(consumer).list_queues(request))
             }
-            ConsumerViewKind::All | ConsumerViewKind::Subject(_) => {
+            ConsumerInfoRequestKind::All | ConsumerInfoRequestKind::Subject(_) => {
                 let shown = self
                     .consumers
                     .iter()
                     .filter(|(name, consumer)| viewer.shows(name, consumer));
                 let mut consumers: Vec<_> = shown.map(|(_, consumer)| describe(consumer)).collect();
-                if let ConsumerViewKind::Subject(view) = &viewer.view {
+                if let ConsumerInfoRequestKind::Subject(view) = &viewer.view {
                     for consumer in &mut consumers {
                         consumer.queue = Some(view.response_of(&consumer.name)?);
                     }

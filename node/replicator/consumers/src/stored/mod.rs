@@ -11,7 +11,7 @@
 //! | `u` | an [`PendingFilterUpdate`] |
 //! | `e` | `index u64` of the last erasure that was applied to the rows |
 //! | `d` | `delay u64` in milliseconds, unless it is 0 |
-//! | `r` | a [`PendingDelayReduction`] |
+//! | `r` | a [`PendingDeliveryDelayReduction`] |
 //! | `h` | the byte 1, while the consumer is paused |
 //!
 //! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 rejects them. The delay has a key of its own
@@ -35,7 +35,9 @@ use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
 use crate::settings::{ValidatedConsumerSettings, check_name, milliseconds};
-pub use values::{PendingDelayReduction, PendingFilterUpdate, StoredLease, StoredQueueRow, StoredRetryWait};
+pub use values::{
+    PendingDeliveryDelayReduction, PendingFilterUpdate, StoredLease, StoredQueueRow, StoredRetryWait,
+};
 use values::{decode_delay, encode_delay};
 
 const SETTINGS: &[u8] = b"s";
@@ -70,7 +72,7 @@ pub struct StoredConsumer {
     /// The latest update, if it lacks entries that the filter still has.
     pub update: Option<PendingFilterUpdate>,
     /// The latest update or rollback, if it has a shorter delay than the settings.
-    pub delay_reduction: Option<PendingDelayReduction>,
+    pub delay_reduction: Option<PendingDeliveryDelayReduction>,
     /// No row has an error that may quote data of the erasures up to this index.
     pub erasure: OperationIndex,
 }
@@ -165,7 +167,9 @@ impl StoredConsumer {
         if before.and_then(|before| before.delay_reduction.as_ref()) != self.delay_reduction.as_ref() {
             values.insert(
                 DELAY_REDUCTION.into(),
-                self.delay_reduction.as_ref().map(PendingDelayReduction::encode),
+                self.delay_reduction
+                    .as_ref()
+                    .map(PendingDeliveryDelayReduction::encode),
             );
         }
         let delay = self.settings.delay;
@@ -225,7 +229,7 @@ impl StoredConsumer {
         let update = update.map(|update| update.ok_or(LogDecodeError::Field("update of a consumer")));
         let shortening = group
             .get(DELAY_REDUCTION)
-            .map(|value| PendingDelayReduction::decode(value));
+            .map(|value| PendingDeliveryDelayReduction::decode(value));
         let shortening =
             shortening.map(|it| it.ok_or(LogDecodeError::Field("requested delay of a consumer")));
         let mut stored = Self {

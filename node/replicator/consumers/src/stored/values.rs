@@ -77,7 +77,7 @@ pub struct PendingFilterUpdate {
 
 /// The latest update or rollback, while the consumer's delay is longer: the worker as a short text, and `delay u64` in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PendingDelayReduction {
+pub struct PendingDeliveryDelayReduction {
     /// The worker that has declared.
     pub worker: WorkerName,
     /// The delay that it has declared.
@@ -183,7 +183,7 @@ impl PendingFilterUpdate {
     }
 }
 
-impl PendingDelayReduction {
+impl PendingDeliveryDelayReduction {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_short_text(self.worker.as_str(), &mut out);

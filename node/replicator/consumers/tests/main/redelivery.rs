@@ -1,6 +1,6 @@
 //! Redelivery of the operations of one subject.
 
-use raftlog_consumers::{CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerLimits};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerLimits};
 use raftlog_proto::v1::LeaseAction::{Ack, Park};
 use raftlog_proto::v1::{ConsumerCaller, ConsumerOrder, ConsumerSettings, ListQueuesRequest};
 use raftlog_raft::ids::OperationIndex;
@@ -143,10 +143,10 @@ fn the_log_is_read_only_for_a_caller_who_may_use_the_consumer() {
     };
     assert!(matches!(
         fixture.core.call(fixture.now, ConsumerCallId(100), of_stranger),
-        CallAdmission::Accepted
+        ConsumerCallAdmission::Accepted
     ));
     assert!(matches!(
         fixture.core.call(fixture.now, ConsumerCallId(101), of_owner),
-        CallAdmission::StartNeeded(_)
+        ConsumerCallAdmission::StartNeeded(_)
     ));
 }

@@ -6,7 +6,7 @@
 //! state is always connected, and continues after the recorded executed index.
 
 use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_history::{DiskReadPurpose, LogReadView};
+use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
@@ -14,20 +14,20 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use super::outstanding::OutstandingOperations;
 use crate::config::ExecutionConfig;
 use crate::effect::{
-    ExecutionEffect, ExecutionEffectSink, ExecutionNotice, ExecutorRequest, ExecutorStateLostError,
+    ExecutionEffect, ExecutionEffectSink, ExecutorDiagnosticEvent, ExecutorRequest, ExecutorStateLostError,
 };
 use crate::snapshot_header::ExecutorKind;
 
 /// The executor's state in relation to this replicator. Nothing is outstanding unless they agree.
 #[derive(Debug)]
-pub(crate) struct ExecutorAttachment {
-    state: ExecutorAttachmentState,
+pub(crate) struct ExecutorLogSyncTracker {
+    state: ExecutorLogSyncState,
     /// The position that the executor continues after is being read. The read may outlast `Adopting`.
     reading: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ExecutorAttachmentState {
+enum ExecutorLogSyncState {
     /// The executor is disconnected.
     Detached,
     /// The executor is connected. Its state cannot be checked before a node has connected.
@@ -44,13 +44,13 @@ enum ExecutorAttachmentState {
     NeedsSnapshot,
 }
 
-impl ExecutorAttachment {
+impl ExecutorLogSyncTracker {
     pub(super) fn new(executor: ExecutorKind) -> Self {
         Self {
             state: if executor.has_state() {
-                ExecutorAttachmentState::Detached
+                ExecutorLogSyncState::Detached
             } else {
-                ExecutorAttachmentState::InSync
+                ExecutorLogSyncState::InSync
             },
             reading: false,
         }
@@ -58,42 +58,42 @@ impl ExecutorAttachment {
 
     /// Whether the executor has applied more than is committed here.
     pub(super) fn is_ahead_of(&self, commit: OperationIndex) -> bool {
-        matches!(self.state, ExecutorAttachmentState::Adopting(applied) if applied > commit)
+        matches!(self.state, ExecutorLogSyncState::Adopting(applied) if applied > commit)
     }
 
     pub(super) fn is_in_sync(&self) -> bool {
-        self.state == ExecutorAttachmentState::InSync
+        self.state == ExecutorLogSyncState::InSync
     }
 
     /// Whether the executor is connected, with a state that belongs to this cluster.
     pub(crate) fn is_checked(&self) -> bool {
         !matches!(
             self.state,
-            ExecutorAttachmentState::Detached | ExecutorAttachmentState::Unchecked { .. }
+            ExecutorLogSyncState::Detached | ExecutorLogSyncState::Unchecked { .. }
         )
     }
 
     pub(crate) fn needs_state(&self) -> bool {
-        self.state == ExecutorAttachmentState::NeedsSnapshot
+        self.state == ExecutorLogSyncState::NeedsSnapshot
     }
 
     /// The last operation in the executor's state, if execution can continue after it.
     pub(super) fn applied(&self, executed: OperationIndex) -> Option<OperationIndex> {
         match self.state {
-            ExecutorAttachmentState::Adopting(applied) => Some(applied),
-            ExecutorAttachmentState::InSync => Some(executed),
-            ExecutorAttachmentState::Detached
-            | ExecutorAttachmentState::Unchecked { .. }
-            | ExecutorAttachmentState::NeedsSnapshot => None,
+            ExecutorLogSyncState::Adopting(applied) => Some(applied),
+            ExecutorLogSyncState::InSync => Some(executed),
+            ExecutorLogSyncState::Detached
+            | ExecutorLogSyncState::Unchecked { .. }
+            | ExecutorLogSyncState::NeedsSnapshot => None,
         }
     }
 
     pub(super) fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
-        self.state = ExecutorAttachmentState::Unchecked { applied, cluster };
+        self.state = ExecutorLogSyncState::Unchecked { applied, cluster };
     }
 
     pub(super) fn detached(&mut self) {
-        self.state = ExecutorAttachmentState::Detached;
+        self.state = ExecutorLogSyncState::Detached;
     }
 
     /// Checks whether a newly reported state belongs to the cluster `ours`, or to its `parent`. Returns whether
@@ -105,7 +105,7 @@ impl ExecutorAttachment {
         is_node_connected: bool,
         effects: &mut dyn ExecutionEffectSink,
     ) -> bool {
-        let ExecutorAttachmentState::Unchecked { applied, cluster } = self.state else {
+        let ExecutorLogSyncState::Unchecked { applied, cluster } = self.state else {
             return false;
         };
         if let Some(theirs) = cluster.filter(|theirs| *theirs != ours) {
@@ -114,7 +114,7 @@ impl ExecutorAttachment {
                 return false;
             }
             if !parent.is_some_and(|parent| parent.cluster == theirs && applied <= parent.operation_index) {
-                self.state = ExecutorAttachmentState::Detached;
+                self.state = ExecutorLogSyncState::Detached;
                 effects.request(ExecutorRequest::RefuseExecutor(format!(
                     "its state belongs to cluster {theirs}, up to index {applied}, and this replicator to cluster {ours}: start it \
                      with the data of this cluster, or without data"
@@ -122,7 +122,7 @@ impl ExecutorAttachment {
                 return false;
             }
         }
-        self.state = ExecutorAttachmentState::Adopting(applied);
+        self.state = ExecutorLogSyncState::Adopting(applied);
         true
     }
 
@@ -132,15 +132,15 @@ impl ExecutorAttachment {
         &mut self,
         config: &ExecutionConfig,
         outstanding: &mut OutstandingOperations,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Result<(), ExecutorStateLostError> {
         let applied = match self.state {
-            ExecutorAttachmentState::Adopting(applied) if applied <= log.commit() => applied,
+            ExecutorLogSyncState::Adopting(applied) if applied <= log.commit() => applied,
             _ => return Ok(()),
         };
         if applied < log.base() {
-            self.state = ExecutorAttachmentState::NeedsSnapshot;
+            self.state = ExecutorLogSyncState::NeedsSnapshot;
             let first = log.base().saturating_add(1);
             return Err(ExecutorStateLostError { applied, first });
         }
@@ -166,7 +166,7 @@ impl ExecutorAttachment {
         self.reading = false;
         // The executor may have reported another operation since, or the log may have been compacted.
         if let Some(found) = operations.first()
-            && self.state == ExecutorAttachmentState::Adopting(found.index)
+            && self.state == ExecutorLogSyncState::Adopting(found.index)
             && found.index >= base
         {
             self.adopt(found.position(), config, outstanding, effects);
@@ -182,13 +182,15 @@ impl ExecutorAttachment {
     ) {
         let before = outstanding.executed().index;
         if position.index != before {
-            effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutorResumes {
-                node: config.node,
-                after: position.index,
-                before,
-            }));
+            effects.push(ExecutionEffect::Notice(
+                ExecutorDiagnosticEvent::ExecutorResumes {
+                    node: config.node,
+                    after: position.index,
+                    before,
+                },
+            ));
         }
-        self.state = ExecutorAttachmentState::InSync;
+        self.state = ExecutorLogSyncState::InSync;
         plant!(AppliedIndexIgnored, return);
         outstanding.continue_after(position);
     }

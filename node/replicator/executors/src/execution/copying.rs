@@ -7,7 +7,7 @@ use raftlog_replicate_log::OperationPosition;
 use crate::effect::{ExecutionEffectSink, ExecutorRequest};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum SnapshotCopyPhase {
+pub(super) enum ExecutorSnapshotCapturePhase {
     #[default]
     Idle,
     /// A copy is wanted. It is requested once the operations that the executor was given end with a whole submission.
@@ -19,7 +19,7 @@ pub(super) enum SnapshotCopyPhase {
     Copied(OperationPosition, u64),
 }
 
-impl SnapshotCopyPhase {
+impl ExecutorSnapshotCapturePhase {
     /// An unfinished copy is lost, a finished copy remains.
     pub(super) fn executor_gone(&mut self) {
         if !matches!(self, Self::Copied(..)) {

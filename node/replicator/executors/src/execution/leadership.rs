@@ -12,16 +12,16 @@
 //! replicator needs the operations after it. This also limits the log: a node whose log is full of operations
 //! above the mark takes no more, and neither do the other nodes, since all keep the same operations.
 
-use raftlog_history::{DiskReadPurpose, LogReadView};
+use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 
 use super::outstanding::OutstandingOperations;
-use crate::config::{ExecuteOn, ExecutionConfig};
-use crate::effect::{ExecutionEffect, ExecutionEffectSink, ExecutionNotice, ExecutorRequest};
+use crate::config::{ExecutionConfig, ExecutorPlacement};
+use crate::effect::{ExecutionEffect, ExecutionEffectSink, ExecutorDiagnosticEvent, ExecutorRequest};
 
-/// The execution mark and the node's role. They matter only with [`ExecuteOn::Leader`]; otherwise the role
+/// The execution mark and the node's role. They matter only with [`ExecutorPlacement::Leader`]; otherwise the role
 /// stays `Follows`.
 #[derive(Debug)]
 pub(super) struct ExecutionLeadership {
@@ -66,7 +66,7 @@ impl ExecutionLeadership {
 
     pub(super) fn assert_invariants(
         &self,
-        execute_on: ExecuteOn,
+        execute_on: ExecutorPlacement,
         commit: OperationIndex,
         outstanding: &OutstandingOperations,
     ) {
@@ -84,12 +84,12 @@ impl ExecutionLeadership {
             );
         }
         match execute_on {
-            ExecuteOn::EveryNode => assert_eq!(
+            ExecutorPlacement::EveryNode => assert_eq!(
                 self.role,
                 ExecutionRole::Follows,
                 "no replicator executes for all"
             ),
-            ExecuteOn::Leader => assert!(
+            ExecutorPlacement::Leader => assert!(
                 outstanding.is_idle() || self.term().is_some(),
                 "only the leader's replicator executes: {self:?}"
             ),
@@ -185,7 +185,7 @@ impl ExecutionLeadership {
         &mut self,
         config: &ExecutionConfig,
         outstanding: &mut OutstandingOperations,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         self.find_mark(outstanding.executed(), log);
@@ -211,11 +211,13 @@ impl ExecutionLeadership {
                 }
                 self.role = ExecutionRole::Leads(term);
                 self.last_led_term = Some(term);
-                effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutesAsLeader {
-                    node: config.node,
-                    term,
-                    after: outstanding.executed().index,
-                }));
+                effects.push(ExecutionEffect::Notice(
+                    ExecutorDiagnosticEvent::ExecutesAsLeader {
+                        node: config.node,
+                        term,
+                        after: outstanding.executed().index,
+                    },
+                ));
             }
             _ if is_ahead => self.continue_after_mark(outstanding),
             _ => {}
@@ -228,7 +230,7 @@ impl ExecutionLeadership {
         }
     }
 
-    fn find_mark(&mut self, executed: OperationPosition, log: &mut LogReadView<'_>) {
+    fn find_mark(&mut self, executed: OperationPosition, log: &mut ReplicatorLogReader<'_>) {
         let index = self.announced.min(log.commit());
         if index <= self.mark.index {
             return;

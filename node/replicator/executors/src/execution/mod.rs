@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use anyhow::bail;
 use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_history::{DiskReadPurpose, LogReadView, ReplicatorLog};
+use raftlog_history::{DiskReadPurpose, ReplicatorLog, ReplicatorLogReader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
@@ -23,27 +23,27 @@ use raftlog_time::UnixMicros;
 
 use super::config::ExecutionConfig;
 use super::effect::{ExecutorSnapshotState, ExecutorStateLostError};
-use crate::effect::{ExecutionEffectSink, ExecutorRequest, OperationRun};
+use crate::effect::{ExecutionEffectSink, ExecutorOperationBatch, ExecutorRequest};
 use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
-use attachment::ExecutorAttachment;
-use copying::SnapshotCopyPhase;
+use attachment::ExecutorLogSyncTracker;
+use copying::ExecutorSnapshotCapturePhase;
 use leadership::ExecutionLeadership;
-use outputs::OutputFetchState;
+use outputs::StateMachineOutputFetchState;
 use outstanding::OutstandingOperations;
-use submission_end::SubmissionEndFinder;
+use submission_end::AppendBatchBoundaryFinder;
 
 /// Everything that the core knows about the executor.
 #[derive(Debug)]
 pub struct ExecutionCore {
     config: ExecutionConfig,
     outstanding: OutstandingOperations,
-    attachment: ExecutorAttachment,
+    attachment: ExecutorLogSyncTracker,
     leadership: ExecutionLeadership,
-    copying: SnapshotCopyPhase,
-    submission_end: SubmissionEndFinder,
+    copying: ExecutorSnapshotCapturePhase,
+    submission_end: AppendBatchBoundaryFinder,
     /// The last operation in the state of a state machine, and its earliest deadline then.
     deadline: Option<(OperationIndex, UnixMicros)>,
-    outputs: OutputFetchState,
+    outputs: StateMachineOutputFetchState,
     /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
     /// above the commit index until the node has sent those operations.
     executed_by_parent: OperationIndex,
@@ -64,13 +64,13 @@ impl ExecutionCore {
     ) -> Self {
         Self {
             outstanding: OutstandingOperations::new(executed),
-            attachment: ExecutorAttachment::new(config.executor),
+            attachment: ExecutorLogSyncTracker::new(config.executor),
             // Without a mark, every replicator has executed these operations.
             leadership: ExecutionLeadership::new(mark.unwrap_or(executed)),
-            copying: SnapshotCopyPhase::default(),
-            submission_end: SubmissionEndFinder::default(),
+            copying: ExecutorSnapshotCapturePhase::default(),
+            submission_end: AppendBatchBoundaryFinder::default(),
             deadline: None,
-            outputs: OutputFetchState::default(),
+            outputs: StateMachineOutputFetchState::default(),
             executed_by_parent: OperationIndex(0),
             held: None,
             covered: OperationIndex(0),
@@ -204,7 +204,7 @@ impl ExecutionCore {
     }
 
     /// Hands out committed operations while the executor has room.
-    pub fn execute_more(&mut self, log: &mut LogReadView<'_>, effects: &mut dyn ExecutionEffectSink) {
+    pub fn execute_more(&mut self, log: &mut ReplicatorLogReader<'_>, effects: &mut dyn ExecutionEffectSink) {
         if self.config.executor == ExecutorKind::None {
             return self.count_as_executed(log);
         }
@@ -229,7 +229,7 @@ impl ExecutionCore {
     }
 
     /// Does the work of the executor `none`: it moves the executed index to the commit index. No operation is read, so it takes constant time.
-    fn count_as_executed(&mut self, log: &LogReadView<'_>) {
+    fn count_as_executed(&mut self, log: &ReplicatorLogReader<'_>) {
         let before = self.executed();
         let commit = log.commit();
         if before.index < commit && self.may_execute(commit) {
@@ -262,7 +262,7 @@ impl ExecutionCore {
     }
 
     fn hand_out(&mut self, mut operations: Vec<LogOperation>, effects: &mut dyn ExecutionEffectSink) {
-        let stops_at_end = self.copying == SnapshotCopyPhase::Draining || self.is_full();
+        let stops_at_end = self.copying == ExecutorSnapshotCapturePhase::Draining || self.is_full();
         let submission_end = if stops_at_end {
             operations.iter().position(LogOperation::ends_submission)
         } else {
@@ -274,7 +274,7 @@ impl ExecutionCore {
         }
         self.outstanding.hand_out(&operations);
         let leader_term = self.leader_term();
-        effects.request(ExecutorRequest::Execute(OperationRun {
+        effects.request(ExecutorRequest::Execute(ExecutorOperationBatch {
             operations,
             leader_term,
         }));
@@ -328,7 +328,7 @@ impl ExecutionCore {
     /// Continues after the executor's last applied operation, once its position is known.
     pub fn adopt_when_known(
         &mut self,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Result<(), ExecutorStateLostError> {
         self.attachment
@@ -392,7 +392,7 @@ impl ExecutionCore {
     }
 
     /// Moves the executed position to the mark, and begins to execute if the node leads.
-    pub fn follow_marks(&mut self, log: &mut LogReadView<'_>, effects: &mut dyn ExecutionEffectSink) {
+    pub fn follow_marks(&mut self, log: &mut ReplicatorLogReader<'_>, effects: &mut dyn ExecutionEffectSink) {
         if self.is_on_leader() {
             self.leadership
                 .follow_marks(&self.config, &mut self.outstanding, log, effects);
@@ -450,7 +450,7 @@ impl ExecutionCore {
 
     /// The copy of the executor's state is complete and has this size; `None` if it has failed.
     pub fn copied(&mut self, bytes: Option<u64>) {
-        plant!(CopyPlacedLate if let SnapshotCopyPhase::Begun(at) = &mut self.copying, *at = self.outstanding.executed());
+        plant!(CopyPlacedLate if let ExecutorSnapshotCapturePhase::Begun(at) = &mut self.copying, *at = self.outstanding.executed());
         self.copying.ended(bytes);
     }
 
@@ -476,7 +476,7 @@ impl ExecutionCore {
         &mut self,
         on_disk: OperationPosition,
         kept: OperationIndex,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Option<(OperationPosition, ExecutorSnapshotState)> {
         let executor = self.config.executor;
@@ -488,7 +488,7 @@ impl ExecutionCore {
         let durable = self.durable_executed(on_disk).index;
         let can_copy = self.attachment.is_in_sync() && self.executed().index > OperationIndex(0);
         let copied = self.copying.take_or_drain(durable, kept, can_copy);
-        if self.copying == SnapshotCopyPhase::Draining && can_copy && self.is_drained(log) {
+        if self.copying == ExecutorSnapshotCapturePhase::Draining && can_copy && self.is_drained(log) {
             self.copying.drained(effects);
         }
         let (position, bytes) = copied?;
@@ -500,7 +500,7 @@ impl ExecutionCore {
     }
 
     /// Whether the operations that the executor was given are known to end with a whole submission.
-    fn is_drained(&mut self, log: &mut LogReadView<'_>) -> bool {
+    fn is_drained(&mut self, log: &mut ReplicatorLogReader<'_>) -> bool {
         let given = self.outstanding.given();
         match self.outstanding.given_ends_submission() {
             Some(ends) => {
@@ -511,11 +511,11 @@ impl ExecutionCore {
         }
     }
 
-    /// See [`SubmissionEndFinder::at_or_before`].
+    /// See [`AppendBatchBoundaryFinder::at_or_before`].
     fn submission_end(
         &mut self,
         position: OperationPosition,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
     ) -> Option<OperationPosition> {
         plant!(HalfSubmissionInSnapshot, return Some(position));
         self.submission_end.at_or_before(position, log)

@@ -6,7 +6,7 @@ use super::ExecutionCore;
 use crate::effect::{ExecutionEffectSink, ExecutorRequest};
 
 #[derive(Debug, Default)]
-pub(super) struct OutputFetchState {
+pub(super) struct StateMachineOutputFetchState {
     /// The newest output that the connected state machine has reported.
     last: u64,
     /// The node's pending request: the number after which it wants outputs.
@@ -18,7 +18,7 @@ pub(super) struct OutputFetchState {
     rebuilt_at: Option<OperationIndex>,
 }
 
-impl OutputFetchState {
+impl StateMachineOutputFetchState {
     /// The state machine has connected or disconnected. The node's request stays.
     pub(super) fn connection_changed(&mut self) {
         *self = Self {

@@ -15,13 +15,13 @@ pub(super) struct OutstandingOperations {
     handed_out: VecDeque<(OperationPosition, usize)>,
     /// The sum of those weights.
     bytes: usize,
-    next_run: NextRunReadState,
+    next_run: ExecutorBatchReadState,
     /// Whether the last given operation ends its submission; `None` if only its position is known.
     given_ends_submission: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NextRunReadState {
+enum ExecutorBatchReadState {
     NotRequested,
     /// It is being read from disk, and begins directly after the given operations.
     Reading,
@@ -35,7 +35,7 @@ impl OutstandingOperations {
             executed,
             handed_out: VecDeque::new(),
             bytes: 0,
-            next_run: NextRunReadState::NotRequested,
+            next_run: ExecutorBatchReadState::NotRequested,
             given_ends_submission: None,
         }
     }
@@ -75,7 +75,7 @@ impl OutstandingOperations {
     }
 
     pub(super) fn is_reading(&self) -> bool {
-        self.next_run != NextRunReadState::NotRequested
+        self.next_run != ExecutorBatchReadState::NotRequested
     }
 
     pub(super) fn operations(&self) -> usize {
@@ -87,12 +87,13 @@ impl OutstandingOperations {
     }
 
     pub(super) fn begin_read(&mut self) {
-        self.next_run = NextRunReadState::Reading;
+        self.next_run = ExecutorBatchReadState::Reading;
     }
 
     /// Returns whether the run that was read is still next.
     pub(super) fn end_read(&mut self) -> bool {
-        std::mem::replace(&mut self.next_run, NextRunReadState::NotRequested) != NextRunReadState::Outdated
+        std::mem::replace(&mut self.next_run, ExecutorBatchReadState::NotRequested)
+            != ExecutorBatchReadState::Outdated
     }
 
     pub(super) fn hand_out(&mut self, run: &[LogOperation]) {
@@ -126,7 +127,7 @@ impl OutstandingOperations {
         self.bytes = 0;
         self.given_ends_submission = None;
         if self.is_reading() {
-            self.next_run = NextRunReadState::Outdated;
+            self.next_run = ExecutorBatchReadState::Outdated;
         }
     }
 

@@ -2,7 +2,7 @@
 //! not.
 
 use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_history::{DiskReadPurpose, LogReadView};
+use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
@@ -11,8 +11,8 @@ const STEP: u64 = 32;
 
 /// A search backwards through the log, which ends after at most one submission.
 #[derive(Debug, Default)]
-pub(super) struct SubmissionEndFinder {
-    search: Option<SubmissionEndSearch>,
+pub(super) struct AppendBatchBoundaryFinder {
+    search: Option<AppendBatchBoundarySearch>,
     /// Operations are being read from disk. Meanwhile no other search begins.
     reading: bool,
     /// `search` has waited for the disk, and its result was not returned yet.
@@ -20,7 +20,7 @@ pub(super) struct SubmissionEndFinder {
 }
 
 #[derive(Debug)]
-struct SubmissionEndSearch {
+struct AppendBatchBoundarySearch {
     /// Where the search began.
     target: OperationIndex,
     /// The current step covers the operations from `first` to `last`, and none above it up to `target` ends a submission.
@@ -32,7 +32,7 @@ struct SubmissionEndSearch {
     found: Option<OperationPosition>,
 }
 
-impl SubmissionEndFinder {
+impl AppendBatchBoundaryFinder {
     /// The last end of a submission at or before a committed `position`. `None` while the disk is read, and if that end was compacted.
     ///
     /// A search that waits for the disk continues even if `position` advances, so that it ends under any load. Its result is then an
@@ -40,7 +40,7 @@ impl SubmissionEndFinder {
     pub(super) fn at_or_before(
         &mut self,
         position: OperationPosition,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
     ) -> Option<OperationPosition> {
         if self.reading {
             return None;
@@ -56,7 +56,7 @@ impl SubmissionEndFinder {
             (search.target == position.index || has_waited && search.target < position.index)
                 && search.first > base
         });
-        let mut search = search.unwrap_or_else(|| SubmissionEndSearch::at(position.index));
+        let mut search = search.unwrap_or_else(|| AppendBatchBoundarySearch::at(position.index));
         loop {
             if search.next > search.last && search.found.is_none() && search.last > base {
                 search.step_back(base);
@@ -102,7 +102,7 @@ impl SubmissionEndFinder {
     }
 }
 
-impl SubmissionEndSearch {
+impl AppendBatchBoundarySearch {
     /// Most operations end their submission, so the first step has only one.
     fn at(target: OperationIndex) -> Self {
         Self {

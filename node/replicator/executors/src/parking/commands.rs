@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use raftlog_history::TooManyPendingError;
 use raftlog_raft::ids::OperationIndex;
 
-use super::durability::{DurabilityWait, ParkingDurability, ParkingSaveStep};
+use super::durability::{
+    ParkedOperationsDurability, ParkedOperationsDurabilityWait, ParkedOperationsSavePhase,
+};
 use crate::effect::{ExecutionEffectSink, ExecutorCommandError, ExecutorRequest};
 use crate::scheduler::{ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection};
 
@@ -15,10 +17,10 @@ const COMMANDS_MAX: usize = 64;
 #[derive(Debug)]
 enum AdminCommandState {
     /// The executor has not responded yet. The index is that of the operation that the command skips, and 0 for other commands. It matters
-    /// only with [`ParkingDurability::Mark`], where the response waits until the mark has reached it.
+    /// only with [`ParkedOperationsDurability::Mark`], where the response waits until the mark has reached it.
     AtExecutor(OperationIndex),
     /// The executor has applied it to this many operations.
-    Applied(u64, DurabilityWait),
+    Applied(u64, ParkedOperationsDurabilityWait),
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +52,7 @@ impl PendingAdminCommands {
         &mut self,
         id: ExecutorCommandId,
         result: Result<u64, ExecutorCommandRejection>,
-        step: ParkingSaveStep,
+        step: ParkedOperationsSavePhase,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         let Some(&AdminCommandState::AtExecutor(skips)) = self.0.get(&id) else {
@@ -60,7 +62,7 @@ impl PendingAdminCommands {
             Ok(operations) => {
                 self.0.insert(
                     id,
-                    AdminCommandState::Applied(operations, DurabilityWait::new(step, skips)),
+                    AdminCommandState::Applied(operations, ParkedOperationsDurabilityWait::new(step, skips)),
                 );
             }
             Err(rejected) => {
@@ -74,7 +76,7 @@ impl PendingAdminCommands {
     }
 
     /// Moves the changes of all commands on to the next step, because a save has begun or ended.
-    pub(super) fn reach(&mut self, step: ParkingSaveStep) {
+    pub(super) fn reach(&mut self, step: ParkedOperationsSavePhase) {
         for pending in self.0.values_mut() {
             if let AdminCommandState::Applied(_, wait) = pending {
                 wait.step.reach(step);
@@ -90,7 +92,7 @@ impl PendingAdminCommands {
     pub(super) fn respond(
         &mut self,
         reported: u64,
-        durable: ParkingDurability,
+        durable: ParkedOperationsDurability,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         self.0.retain(|&id, pending| {

@@ -2,10 +2,10 @@
 //!
 //! | step | the change | these wait for it |
 //! | --- | --- | --- |
-//! | 1 [`ParkingSaveStep::Changed`] | is in memory. The durable executed index is held before it | |
-//! | 2 [`ParkingSaveStep::Saving`] | is in the save that has begun: copies first, then the errors, then the manifest | |
-//! | 3 [`ParkingSaveStep::Saved`] | is on disk | the durable executed index, the mark, the beginning of an epoch, and the report to the node |
-//! | 4 [`ParkingDurability`] | is committed, if only the leader's replicator executes | command responses, drop and skip notifications |
+//! | 1 [`ParkedOperationsSavePhase::Changed`] | is in memory. The durable executed index is held before it | |
+//! | 2 [`ParkedOperationsSavePhase::Saving`] | is in the save that has begun: copies first, then the errors, then the manifest | |
+//! | 3 [`ParkedOperationsSavePhase::Saved`] | is on disk | the durable executed index, the mark, the beginning of an epoch, and the report to the node |
+//! | 4 [`ParkedOperationsDurability`] | is committed, if only the leader's replicator executes | command responses, drop and skip notifications |
 //!
 //! One save runs at a time, and has every change before its beginning. So no change is at a later step than an earlier change.
 
@@ -13,13 +13,13 @@ use raftlog_raft::ids::OperationIndex;
 
 /// How far a change has come on its way to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ParkingSaveStep {
+pub(super) enum ParkedOperationsSavePhase {
     Changed,
     Saving,
     Saved,
 }
 
-impl ParkingSaveStep {
+impl ParkedOperationsSavePhase {
     /// A save has begun or ended, which takes the changes at the step before `next` to that step.
     pub(super) fn reach(&mut self, next: Self) {
         if matches!(
@@ -33,7 +33,7 @@ impl ParkingSaveStep {
 
 /// How far the reports of an epoch are durable in the cluster.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum ParkingDurability {
+pub(super) enum ParkedOperationsDurability {
     /// Every replicator executes for itself.
     Locally,
     /// The report of this version is committed.
@@ -44,17 +44,17 @@ pub(super) enum ParkingDurability {
 
 /// Waits until some changes are durable.
 #[derive(Debug)]
-pub(super) struct DurabilityWait {
+pub(super) struct ParkedOperationsDurabilityWait {
     /// The step of the last of the changes.
-    pub(super) step: ParkingSaveStep,
+    pub(super) step: ParkedOperationsSavePhase,
     /// The last operation that the changes skip; 0 if they skip none.
     skips: OperationIndex,
     /// The version of the report that has the changes, once they are saved.
     version: Option<u64>,
 }
 
-impl DurabilityWait {
-    pub(super) fn new(step: ParkingSaveStep, skips: OperationIndex) -> Self {
+impl ParkedOperationsDurabilityWait {
+    pub(super) fn new(step: ParkedOperationsSavePhase, skips: OperationIndex) -> Self {
         Self {
             step,
             skips,
@@ -63,15 +63,15 @@ impl DurabilityWait {
     }
 
     /// `reported` is the version of the last report. Call this after every save, so that it waits for no later report than necessary.
-    pub(super) fn is_over(&mut self, reported: u64, durable: ParkingDurability) -> bool {
-        if self.step != ParkingSaveStep::Saved {
+    pub(super) fn is_over(&mut self, reported: u64, durable: ParkedOperationsDurability) -> bool {
+        if self.step != ParkedOperationsSavePhase::Saved {
             return false;
         }
         let version = *self.version.get_or_insert(reported);
         match durable {
-            ParkingDurability::Locally => true,
-            ParkingDurability::Version(confirmed) => version <= confirmed,
-            ParkingDurability::Mark(mark) => self.skips <= mark,
+            ParkedOperationsDurability::Locally => true,
+            ParkedOperationsDurability::Version(confirmed) => version <= confirmed,
+            ParkedOperationsDurability::Mark(mark) => self.skips <= mark,
         }
     }
 }
@@ -82,14 +82,18 @@ mod tests {
 
     #[test]
     fn a_change_during_a_save_waits_for_the_next_save_and_for_its_report() {
-        let mut wait = DurabilityWait::new(ParkingSaveStep::Changed, OperationIndex(0));
-        for step in [ParkingSaveStep::Saved, ParkingSaveStep::Saving] {
+        let mut wait =
+            ParkedOperationsDurabilityWait::new(ParkedOperationsSavePhase::Changed, OperationIndex(0));
+        for step in [
+            ParkedOperationsSavePhase::Saved,
+            ParkedOperationsSavePhase::Saving,
+        ] {
             wait.step.reach(step);
-            assert!(!wait.is_over(1, ParkingDurability::Locally));
+            assert!(!wait.is_over(1, ParkedOperationsDurability::Locally));
         }
-        wait.step.reach(ParkingSaveStep::Saved);
-        assert!(!wait.is_over(2, ParkingDurability::Version(1)));
-        wait.step.reach(ParkingSaveStep::Saving);
-        assert!(wait.is_over(3, ParkingDurability::Version(2)));
+        wait.step.reach(ParkedOperationsSavePhase::Saved);
+        assert!(!wait.is_over(2, ParkedOperationsDurability::Version(1)));
+        wait.step.reach(ParkedOperationsSavePhase::Saving);
+        assert!(wait.is_over(3, ParkedOperationsDurability::Version(2)));
     }
 }

@@ -18,7 +18,7 @@ use raftlog_storage::{
     DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError,
 };
 
-use super::format::{self, FRAME_BYTES_MAX, ParkedFailureRecord, ParkingManifest};
+use super::format::{self, FRAME_BYTES_MAX, ParkedFailureRecord, ParkedOperationsManifest};
 use crate::effect::{ExecutionEffect, ExecutionEffectSink};
 
 /// ID of the operations on these files. Those of the log count from 1.
@@ -63,7 +63,7 @@ impl ParkedOperationsFile {
 
 /// The purpose of the pending disk operation.
 #[derive(Debug)]
-enum ParkingIoPurpose {
+enum ParkedOperationsIoKind {
     Append(DataFileName, ParkedOperationFrames),
     Manifest(Bytes),
     Errors(Bytes),
@@ -74,7 +74,7 @@ enum ParkingIoPurpose {
 
 /// The state of the file that is not the current file.
 #[derive(Debug)]
-enum SpareFileState {
+enum SpareParkedOperationsFile {
     Absent,
     /// It is being filled.
     Spare(ParkedOperationsFile),
@@ -85,26 +85,26 @@ enum SpareFileState {
 }
 
 #[derive(Debug)]
-pub(super) struct ParkingFiles {
+pub(super) struct ParkedOperationsFileSet {
     current: ParkedOperationsFile,
-    other: SpareFileState,
+    other: SpareParkedOperationsFile,
     /// The manifest on disk; empty if there is one that has to be written again.
     manifest: Option<Bytes>,
     /// The file with the latest failures on disk; empty if there is none.
     errors: Bytes,
-    pending: Option<(DiskIoOp, ParkingIoPurpose)>,
-    /// The pending operation has failed for lack of space, and waits for [`ParkingFiles::retry`].
+    pending: Option<(DiskIoOp, ParkedOperationsIoKind)>,
+    /// The pending operation has failed for lack of space, and waits for [`ParkedOperationsFileSet::retry`].
     waits_for_space: bool,
     /// The last operation has failed for lack of space.
     is_full: bool,
 }
 
-impl ParkingFiles {
+impl ParkedOperationsFileSet {
     /// Reads the manifest, and passes every copy to `visit`.
     pub(super) fn open(
         disk: &mut dyn DiskBackend,
         mut visit: impl FnMut(&LogOperation, ParkedFailureRecord),
-    ) -> Result<(Self, Option<(ParkingManifest, ParkedOperationSet)>), StorageOpenError> {
+    ) -> Result<(Self, Option<(ParkedOperationsManifest, ParkedOperationSet)>), StorageOpenError> {
         let directory = disk.directory();
         let corrupt = |file: DataFileName, offset, problem: anyhow::Error| StorageOpenError::Corrupt {
             file: format!("{directory}/{file}"),
@@ -117,7 +117,7 @@ impl ParkingFiles {
         };
         let mut files = Self {
             current: ParkedOperationsFile::new(FIRST),
-            other: SpareFileState::Absent,
+            other: SpareParkedOperationsFile::Absent,
             manifest: None,
             errors,
             pending: None,
@@ -129,7 +129,7 @@ impl ParkingFiles {
             read => read?,
         };
         let (manifest, set) =
-            ParkingManifest::decode(manifest).map_err(|problem| corrupt(MANIFEST, 0, problem))?;
+            ParkedOperationsManifest::decode(manifest).map_err(|problem| corrupt(MANIFEST, 0, problem))?;
         let name = if manifest.in_second_file { SECOND } else { FIRST };
         let mut copies = ParkedOperationsFile::new(name);
         while copies.bytes < manifest.file_bytes {
@@ -158,7 +158,7 @@ impl ParkingFiles {
         files.current = copies;
         // The process may have ended before the rename of the manifest was durable. So the other file is kept until the manifest has been
         // written again.
-        files.other = SpareFileState::Replaced;
+        files.other = SpareParkedOperationsFile::Replaced;
         files.manifest = Some(Bytes::new());
         Ok((files, Some((manifest, set))))
     }
@@ -203,7 +203,12 @@ impl ParkingFiles {
         if self.current.name == FIRST { SECOND } else { FIRST }
     }
 
-    fn start(&mut self, op: DiskIoOp, purpose: ParkingIoPurpose, effects: &mut dyn ExecutionEffectSink) {
+    fn start(
+        &mut self,
+        op: DiskIoOp,
+        purpose: ParkedOperationsIoKind,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         assert!(self.is_idle(), "one operation is pending at a time");
         effects.push(ExecutionEffect::Disk(PARKING_FILES, op.clone()));
         self.pending = Some((op, purpose));
@@ -212,7 +217,7 @@ impl ParkingFiles {
     /// Appends copies to the spare file if there is one, and otherwise to the current file.
     pub(super) fn append(&mut self, frames: ParkedOperationFrames, effects: &mut dyn ExecutionEffectSink) {
         let target = match &self.other {
-            SpareFileState::Spare(spare) => spare,
+            SpareParkedOperationsFile::Spare(spare) => spare,
             _ => &self.current,
         };
         let file = target.name;
@@ -231,7 +236,7 @@ impl ParkingFiles {
                 data: vec![data],
             },
         };
-        self.start(op, ParkingIoPurpose::Append(file, frames), effects);
+        self.start(op, ParkedOperationsIoKind::Append(file, frames), effects);
     }
 
     /// Reads the copies of the first of these operations: at least one, and further ones that follow it closely in the file.
@@ -262,7 +267,7 @@ impl ParkingFiles {
             offset: start.expect("the first operation has a copy"),
             length: end,
         };
-        self.start(op, ParkingIoPurpose::Read(frames), effects);
+        self.start(op, ParkedOperationsIoKind::Read(frames), effects);
     }
 
     /// Makes `set` durable, with all copies so far. Returns whether it is; otherwise call it again once the files are idle.
@@ -273,7 +278,7 @@ impl ParkingFiles {
         holds_parked: bool,
         effects: &mut dyn ExecutionEffectSink,
     ) -> bool {
-        let manifest = ParkingManifest {
+        let manifest = ParkedOperationsManifest {
             on_leader,
             holds_parked,
             in_second_file: self.current.name == SECOND,
@@ -283,8 +288,8 @@ impl ParkingFiles {
         // A replicator that has never passed an operation without executing it has no files.
         let is_needless = self.manifest.is_none() && set.is_empty() && self.current.bytes == 0;
         if is_needless || self.manifest.as_ref() == Some(&data) {
-            if matches!(self.other, SpareFileState::Replaced) {
-                self.other = SpareFileState::Obsolete;
+            if matches!(self.other, SpareParkedOperationsFile::Replaced) {
+                self.other = SpareParkedOperationsFile::Obsolete;
             }
             return true;
         }
@@ -292,7 +297,7 @@ impl ParkingFiles {
             file: MANIFEST,
             data: data.clone(),
         };
-        self.start(op, ParkingIoPurpose::Manifest(data), effects);
+        self.start(op, ParkedOperationsIoKind::Manifest(data), effects);
         false
     }
 
@@ -314,39 +319,39 @@ impl ParkingFiles {
                 data: data.clone(),
             }
         };
-        self.start(op, ParkingIoPurpose::Errors(data), effects);
+        self.start(op, ParkedOperationsIoKind::Errors(data), effects);
         true
     }
 
     /// Begins to remove the file that is no longer needed. Returns false if there is none.
     pub(super) fn remove_obsolete(&mut self, effects: &mut dyn ExecutionEffectSink) -> bool {
-        let is_useless = matches!(self.other, SpareFileState::Obsolete);
+        let is_useless = matches!(self.other, SpareParkedOperationsFile::Obsolete);
         if is_useless {
             let file = self.other_name();
-            self.start(DiskIoOp::Remove { file }, ParkingIoPurpose::Remove, effects);
+            self.start(DiskIoOp::Remove { file }, ParkedOperationsIoKind::Remove, effects);
         }
         is_useless
     }
 
     pub(super) fn can_begin_spare(&self) -> bool {
-        matches!(self.other, SpareFileState::Absent) && self.is_idle()
+        matches!(self.other, SpareParkedOperationsFile::Absent) && self.is_idle()
     }
 
     pub(super) fn begin_spare(&mut self) {
         assert!(self.can_begin_spare(), "the other file is free");
-        self.other = SpareFileState::Spare(ParkedOperationsFile::new(self.other_name()));
+        self.other = SpareParkedOperationsFile::Spare(ParkedOperationsFile::new(self.other_name()));
     }
 
     pub(super) fn abandon_spare(&mut self) {
-        if matches!(self.other, SpareFileState::Spare(_)) {
-            self.other = SpareFileState::Obsolete;
+        if matches!(self.other, SpareParkedOperationsFile::Spare(_)) {
+            self.other = SpareParkedOperationsFile::Obsolete;
         }
     }
 
     /// The spare file becomes the current file. The next manifest makes that durable.
     pub(super) fn take_spare(&mut self) {
-        match std::mem::replace(&mut self.other, SpareFileState::Replaced) {
-            SpareFileState::Spare(spare) => self.current = spare,
+        match std::mem::replace(&mut self.other, SpareParkedOperationsFile::Replaced) {
+            SpareParkedOperationsFile::Spare(spare) => self.current = spare,
             other => unreachable!("there is a spare file, not {other:?}"),
         }
     }
@@ -358,8 +363,9 @@ impl ParkingFiles {
         }
         match &self.pending {
             // The append was for a spare file that has been abandoned since.
-            Some((_, ParkingIoPurpose::Append(file, _)))
-                if *file != self.current.name && !matches!(self.other, SpareFileState::Spare(_)) =>
+            Some((_, ParkedOperationsIoKind::Append(file, _)))
+                if *file != self.current.name
+                    && !matches!(self.other, SpareParkedOperationsFile::Spare(_)) =>
             {
                 self.pending = None;
                 self.is_full = false;
@@ -378,27 +384,27 @@ impl ParkingFiles {
         if matches!(&result, Err(error) if error.kind == DiskErrorKind::Full) {
             // The next save writes the errors again.
             self.pending
-                .take_if(|(_, purpose)| matches!(purpose, ParkingIoPurpose::Errors(_)));
+                .take_if(|(_, purpose)| matches!(purpose, ParkedOperationsIoKind::Errors(_)));
             self.is_full = self.pending.is_some();
             self.waits_for_space = self.pending.is_some();
             return Ok(Vec::new());
         }
         let outcome = result.map_err(anyhow::Error::msg)?;
         match (self.pending.take().map(|(_, purpose)| purpose), outcome) {
-            (Some(ParkingIoPurpose::Append(file, frames)), _) => {
+            (Some(ParkedOperationsIoKind::Append(file, frames)), _) => {
                 let copies = match &mut self.other {
                     _ if file == self.current.name => &mut self.current,
-                    SpareFileState::Spare(spare) => spare,
+                    SpareParkedOperationsFile::Spare(spare) => spare,
                     _ => return Ok(Vec::new()),
                 };
                 for (index, frame) in frames {
                     copies.add(index, frame.len());
                 }
             }
-            (Some(ParkingIoPurpose::Manifest(data)), _) => self.manifest = Some(data),
-            (Some(ParkingIoPurpose::Errors(data)), _) => self.errors = data,
-            (Some(ParkingIoPurpose::Remove), _) => self.other = SpareFileState::Absent,
-            (Some(ParkingIoPurpose::Read(frames)), DiskOpOutcome::Data(data)) => {
+            (Some(ParkedOperationsIoKind::Manifest(data)), _) => self.manifest = Some(data),
+            (Some(ParkedOperationsIoKind::Errors(data)), _) => self.errors = data,
+            (Some(ParkedOperationsIoKind::Remove), _) => self.other = SpareParkedOperationsFile::Absent,
+            (Some(ParkedOperationsIoKind::Read(frames)), DiskOpOutcome::Data(data)) => {
                 let frames = frames.into_iter().map(|(index, at, length)| {
                     let mut from = data.clone();
                     from.advance(at.min(from.len()));

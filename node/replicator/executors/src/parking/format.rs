@@ -3,7 +3,7 @@
 //!
 //! | | frames |
 //! | --- | --- |
-//! | file `parked` | one [`ParkingManifest`] |
+//! | file `parked` | one [`ParkedOperationsManifest`] |
 //! | file `parked-a` or `parked-b` | a [copy](encode_copy) of each operation, up to the length in the manifest |
 //! | file `parked-errors` | one with the [latest failures](encode_errors), which version 0.2.0 ignores |
 //! | state in a snapshot, after its header | the set, and then the frames of such a file |
@@ -77,7 +77,7 @@ impl ParkedFailureRecord {
 
 /// The file that is replaced as a whole, and thereby makes a change durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ParkingManifest {
+pub(super) struct ParkedOperationsManifest {
     /// The set is that of the cluster, because only the leader's replicator executes.
     pub(super) on_leader: bool,
     /// There are copies of parked operations, which the committed set need not have yet.
@@ -87,7 +87,7 @@ pub(super) struct ParkingManifest {
     pub(super) file_bytes: u64,
 }
 
-impl ParkingManifest {
+impl ParkedOperationsManifest {
     /// A frame with `version u8, flags u8, file_bytes u64` and the set.
     pub(super) fn encode(&self, set: &ParkedOperationSet) -> Bytes {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -238,9 +238,9 @@ pub fn fuzz(bytes: &[u8]) {
             let again = encode_errors(errors.iter().map(|(index, failures)| (*index, failures)));
             assert!(again.is_empty() || decode_errors(again).is_some());
         }
-        if let Ok((manifest, set)) = ParkingManifest::decode(input.clone()) {
+        if let Ok((manifest, set)) = ParkedOperationsManifest::decode(input.clone()) {
             assert_eq!(
-                ParkingManifest::decode(manifest.encode(&set)).ok(),
+                ParkedOperationsManifest::decode(manifest.encode(&set)).ok(),
                 Some((manifest, set))
             );
         }
@@ -283,7 +283,7 @@ mod tests {
     fn every_changed_or_missing_byte_is_noticed() {
         let mut set = ParkedOperationSet::default();
         set.set(OperationIndex(7), Some(ParkedOperationState::GivenUp));
-        let manifest = ParkingManifest {
+        let manifest = ParkedOperationsManifest {
             on_leader: true,
             holds_parked: false,
             in_second_file: true,
@@ -309,7 +309,10 @@ mod tests {
         );
         let file = manifest.encode(&set);
         let copy = encode_copy(operation.clone(), &failures);
-        assert_eq!(ParkingManifest::decode(file.clone()).unwrap(), (manifest, set));
+        assert_eq!(
+            ParkedOperationsManifest::decode(file.clone()).unwrap(),
+            (manifest, set)
+        );
         assert_eq!(decode_copy(&copy).unwrap(), (operation, failures));
         for frame in [file, copy, errors] {
             for at in 0..frame.len() {

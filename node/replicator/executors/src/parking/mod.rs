@@ -15,7 +15,7 @@
 //! A **save** makes a set durable, together with the copies of its parked operations. The **settled** set is the one that the next epoch
 //! would start from. A drop or a skip is **undecided** until it is durable.
 //!
-//! `durability` has the order of these steps, and [`ParkingCore::assert_invariants`] checks it after each event.
+//! `durability` has the order of these steps, and [`ParkedOperationsCore::assert_invariants`] checks it after each event.
 //!
 //! A drop or a skip is final, so nobody learns of it before it is durable: the next epoch might deliver the operation after all.
 //!
@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
-use raftlog_history::{LogReadView, ReplicatorDurableState};
+use raftlog_history::{ReplicatorDurableState, ReplicatorLogReader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{
@@ -43,28 +43,30 @@ use raftlog_replicate_log::{
 use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
 
 use super::config::ExecutionConfig;
-use super::effect::{ExecutionNotice, ExecutorSnapshotState};
+use super::effect::{ExecutorDiagnosticEvent, ExecutorSnapshotState};
 use super::execution::ExecutionCore;
 use crate::effect::{ExecutionEffect, ExecutionEffectSink, ExecutorCommandError, ExecutorRequest};
 use crate::scheduler::{
-    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, ParkedStatus, SchedulerParkingChange,
-    SchedulerReport, SchedulerTakeover,
+    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
+    ExecutorCommandRejection, ParkedRetryStatus, SchedulerParkingChange,
 };
 use commands::PendingAdminCommands;
-use durability::{DurabilityWait, ParkingDurability, ParkingSaveStep};
+use durability::{ParkedOperationsDurability, ParkedOperationsDurabilityWait, ParkedOperationsSavePhase};
 
 pub use files::PARKING_FILES;
 use format::ParkedFailureRecord;
 #[cfg(feature = "fuzzing")]
 pub use format::fuzz;
-use store::{ParkedOperationDetails, ParkingStore};
-pub use view::{ListedParkedOperation, ParkedCounts, ParkedPage, ParkingObstacle};
+use store::{ParkedOperationDetails, ParkedOperationsStore};
+pub use view::{
+    ListedParkedOperation, OperationParkingBlockedReason, ParkedOperationCounts, ParkedOperationsPage,
+};
 
 /// The parked set of this replicator, and the copies of its operations.
 #[derive(Debug)]
-pub struct ParkingCore {
+pub struct ParkedOperationsCore {
     config: ExecutionConfig,
-    store: ParkingStore,
+    store: ParkedOperationsStore,
     /// The set that the next epoch starts from.
     settled: Arc<ParkedOperationSet>,
     /// The mark that `settled` belongs to. It never decreases.
@@ -73,33 +75,36 @@ pub struct ParkingCore {
     cleared: OperationIndex,
     /// Marks record the parked set: only the leader's replicator executes, and feature level 3 is known to be committed.
     is_replicated: bool,
-    epoch: Option<ParkingEpoch>,
-    node: Option<NodeParkingUpdates>,
+    epoch: Option<ParkedOperationsEpochState>,
+    node: Option<ParkedOperationsNodeUpdates>,
     /// The step of the latest change of either set.
-    latest_step: ParkingSaveStep,
+    latest_step: ParkedOperationsSavePhase,
     /// The step of the latest change of `settled`. It is never before `latest_step`.
-    settled_step: ParkingSaveStep,
-    /// Present from the beginning of a save until its end. No change is at [`ParkingSaveStep::Saving`] without it.
-    saving: Option<ParkingSaveState>,
+    settled_step: ParkedOperationsSavePhase,
+    /// Present from the beginning of a save until its end. No change is at [`ParkedOperationsSavePhase::Saving`] without it.
+    saving: Option<ParkedOperationsSaveInFlight>,
     /// The delay of writes has passed.
     is_due: bool,
     /// The version of the last report to the node.
     version: u64,
     commands: PendingAdminCommands,
-    counts: ParkedCounts,
+    counts: ParkedOperationCounts,
     /// How often the whole set was counted: after each save, and when an epoch began or ended.
     revision: u64,
 }
 
 #[derive(Debug)]
-struct ParkingEpoch {
+struct ParkedOperationsEpochState {
     /// `None` if every replicator executes.
     term: Option<Term>,
     set: Arc<ParkedOperationSet>,
     /// The set that clients are shown: `set` without the drops and skips of `undecided`.
     visible: ParkedOperationSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
-    undecided: Vec<(DurabilityWait, Vec<(OperationIndex, ParkedOperationState)>)>,
+    undecided: Vec<(
+        ParkedOperationsDurabilityWait,
+        Vec<(OperationIndex, ParkedOperationState)>,
+    )>,
     /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(ReplicatorStreamId, u64)>,
     reported: Option<Arc<ParkedOperationSet>>,
@@ -109,7 +114,7 @@ struct ParkingEpoch {
 
 /// The latest messages on the open stream.
 #[derive(Debug)]
-struct NodeParkingUpdates {
+struct ParkedOperationsNodeUpdates {
     stream: ReplicatorStreamId,
     /// `None` from a node of an earlier version.
     parking: Option<CommittedParkedOperations>,
@@ -120,20 +125,20 @@ struct NodeParkingUpdates {
 
 /// The state when the current save began.
 #[derive(Debug)]
-struct ParkingSaveState {
+struct ParkedOperationsSaveInFlight {
     through: OperationIndex,
     /// The set of the epoch and the executed position, until the epoch ends.
     epoch: Option<(Arc<ParkedOperationSet>, OperationPosition)>,
 }
 
-impl ParkingCore {
+impl ParkedOperationsCore {
     /// Reads the files of the data directory, whose log has this `state`. Fails if parked operations would be lost with `config`.
     pub fn open(
         config: &ExecutionConfig,
         disk: &mut dyn DiskBackend,
         state: &ReplicatorDurableState,
     ) -> Result<Self, StorageOpenError> {
-        let (store, manifest) = ParkingStore::open(config, disk)?;
+        let (store, manifest) = ParkedOperationsStore::open(config, disk)?;
         let mut settled = Arc::clone(store.set());
         let on_leader = config.is_on_leader();
         let through = state.mark.unwrap_or(state.executed).index;
@@ -175,13 +180,13 @@ impl ParkingCore {
             is_replicated: on_leader && has_level_3,
             epoch: None,
             node: None,
-            latest_step: ParkingSaveStep::Saved,
-            settled_step: ParkingSaveStep::Saved,
+            latest_step: ParkedOperationsSavePhase::Saved,
+            settled_step: ParkedOperationsSavePhase::Saved,
             saving: None,
             is_due: false,
             version: 0,
             commands: PendingAdminCommands::default(),
-            counts: ParkedCounts::default(),
+            counts: ParkedOperationCounts::default(),
             revision: 0,
         };
         if parking.store.is_outdated() {
@@ -208,7 +213,8 @@ impl ParkingCore {
             "the store works on the save that has begun"
         );
         assert!(
-            self.saving.is_some() || ![latest, settled, first, last].contains(&ParkingSaveStep::Saving),
+            self.saving.is_some()
+                || ![latest, settled, first, last].contains(&ParkedOperationsSavePhase::Saving),
             "the end of a save takes all its changes to the disk"
         );
         let forwarded = self.node.as_ref().map(|node| node.forwarded.execute_after);
@@ -226,12 +232,12 @@ impl ParkingCore {
     }
 
     fn settled_changed(&mut self) {
-        self.latest_step = ParkingSaveStep::Changed;
-        self.settled_step = ParkingSaveStep::Changed;
+        self.latest_step = ParkedOperationsSavePhase::Changed;
+        self.settled_step = ParkedOperationsSavePhase::Changed;
     }
 
     /// Moves all changes on to the next step, because a save has begun or ended.
-    fn reach(&mut self, step: ParkingSaveStep) {
+    fn reach(&mut self, step: ParkedOperationsSavePhase) {
         self.latest_step.reach(step);
         self.settled_step.reach(step);
         self.commands.reach(step);
@@ -241,12 +247,12 @@ impl ParkingCore {
     }
 
     fn is_settled_saved(&self) -> bool {
-        self.settled_step == ParkingSaveStep::Saved
+        self.settled_step == ParkedOperationsSavePhase::Saved
     }
 
     /// Whether every change is on disk.
     pub fn is_saved(&self) -> bool {
-        self.latest_step == ParkingSaveStep::Saved
+        self.latest_step == ParkedOperationsSavePhase::Saved
     }
 
     /// Whether a save waits for free space.
@@ -260,8 +266,8 @@ impl ParkingCore {
         reported.map_or(0, |_| self.version)
     }
 
-    fn of_stream(&mut self, stream: ReplicatorStreamId) -> &mut NodeParkingUpdates {
-        self.node.get_or_insert(NodeParkingUpdates {
+    fn of_stream(&mut self, stream: ReplicatorStreamId) -> &mut ParkedOperationsNodeUpdates {
+        self.node.get_or_insert(ParkedOperationsNodeUpdates {
             stream,
             parking: None,
             leading: LeadershipUpdate::default(),
@@ -312,8 +318,9 @@ impl ParkingCore {
         if self.is_settled_saved() {
             self.cleared = self.through;
         }
-        let may_begin = self.is_settled_saved() && self.obstacle() != Some(ParkingObstacle::FlagMissing);
-        let NodeParkingUpdates {
+        let may_begin =
+            self.is_settled_saved() && self.obstacle() != Some(OperationParkingBlockedReason::FlagMissing);
+        let ParkedOperationsNodeUpdates {
             leading, forwarded, ..
         } = self.node.as_mut()?;
         let leading = LeadershipUpdate {
@@ -349,7 +356,7 @@ impl ParkingCore {
 
     fn end_epoch(
         &mut self,
-        epoch: &ParkingEpoch,
+        epoch: &ParkedOperationsEpochState,
         execution: &mut ExecutionCore,
         effects: &mut dyn ExecutionEffectSink,
     ) {
@@ -365,7 +372,7 @@ impl ParkingCore {
         self.commands.leadership_lost(effects);
         // The next save lets go of the copies that only this epoch has needed.
         if epoch.set.parked_count() > 0 {
-            self.latest_step = ParkingSaveStep::Changed;
+            self.latest_step = ParkedOperationsSavePhase::Changed;
         }
         self.count();
     }
@@ -394,7 +401,7 @@ impl ParkingCore {
             for &index in &lost {
                 set.set(index, None);
             }
-            effects.push(ExecutionEffect::Notice(ExecutionNotice::ParkedMissing {
+            effects.push(ExecutionEffect::Notice(ExecutorDiagnosticEvent::ParkedMissing {
                 node: self.config.node,
                 operations: lost.len(),
                 last,
@@ -405,7 +412,7 @@ impl ParkingCore {
             .iter()
             .filter(|(index, state)| *index > executed && !state.is_parked());
         let parked = set.parked_from(OperationIndex(0));
-        let takeover = SchedulerTakeover {
+        let takeover = DeliverySchedulerInitialState {
             parked: parked
                 .map(|(index, state)| self.listed(index, state).entry)
                 .collect(),
@@ -413,7 +420,7 @@ impl ParkingCore {
             may_park: self.may_park(),
         };
         let node = self.node.as_ref();
-        self.epoch = Some(ParkingEpoch {
+        self.epoch = Some(ParkedOperationsEpochState {
             term,
             set: Arc::clone(&set),
             visible: ParkedOperationSet::clone(&set),
@@ -439,7 +446,7 @@ impl ParkingCore {
 
     /// Sends the node a set of this epoch whose copies are on disk, unless it has that set.
     fn report(&mut self, set: Arc<ParkedOperationSet>, effects: &mut dyn ExecutionEffectSink) {
-        if let Some(ParkingEpoch {
+        if let Some(ParkedOperationsEpochState {
             reports_to: Some((stream, epoch)),
             reported,
             ..
@@ -460,13 +467,13 @@ impl ParkingCore {
     /// Takes a report of the executor, before execution learns of the executed index in it.
     pub fn take(
         &mut self,
-        report: SchedulerReport,
+        report: DeliveryProgressReport,
         execution: &mut ExecutionCore,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         let Some(epoch) = &mut self.epoch else { return };
         let term = epoch.term.unwrap_or_default();
-        let failures = |status: ParkedStatus| ParkedFailureRecord {
+        let failures = |status: ParkedRetryStatus| ParkedFailureRecord {
             attempts: status.attempts,
             error: status.error,
             term,
@@ -507,12 +514,13 @@ impl ParkingCore {
             }
         }
         if has_changed || has_new_error {
-            self.latest_step = ParkingSaveStep::Changed;
+            self.latest_step = ParkedOperationsSavePhase::Changed;
         }
         if let Some(last) = undecided.iter().map(|(index, _)| *index).max() {
-            epoch
-                .undecided
-                .push((DurabilityWait::new(self.latest_step, last), undecided));
+            epoch.undecided.push((
+                ParkedOperationsDurabilityWait::new(self.latest_step, last),
+                undecided,
+            ));
         }
         if has_changed {
             self.store.limit_load_to(&epoch.set);
@@ -558,7 +566,7 @@ impl ParkingCore {
         self.store.retry(effects);
     }
 
-    /// Whether [`ParkingCore::woken`] has to be called.
+    /// Whether [`ParkedOperationsCore::woken`] has to be called.
     pub fn needs_wake(&self) -> bool {
         self.store.is_full() || !self.is_saved() && !self.is_due && self.saving.is_none()
     }
@@ -580,7 +588,7 @@ impl ParkingCore {
         is_urgent: bool,
         installs: Option<OperationIndex>,
         execution: &mut ExecutionCore,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         loop {
@@ -604,16 +612,18 @@ impl ParkingCore {
         }
         let node = self.node.as_ref().and_then(|node| node.parking.as_ref());
         let durable = match (execution.mark(), node) {
-            (None, _) => ParkingDurability::Locally,
-            (Some(_), Some(node)) if self.is_replicated => ParkingDurability::Version(node.confirmed),
-            (Some(mark), _) => ParkingDurability::Mark(mark.index),
+            (None, _) => ParkedOperationsDurability::Locally,
+            (Some(_), Some(node)) if self.is_replicated => {
+                ParkedOperationsDurability::Version(node.confirmed)
+            }
+            (Some(mark), _) => ParkedOperationsDurability::Mark(mark.index),
         };
         self.decide(durable, effects);
         self.commands.respond(self.version, durable, effects);
     }
 
     /// Makes the durable drops and skips visible to clients.
-    fn decide(&mut self, durable: ParkingDurability, effects: &mut dyn ExecutionEffectSink) {
+    fn decide(&mut self, durable: ParkedOperationsDurability, effects: &mut dyn ExecutionEffectSink) {
         let Some(epoch) = &mut self.epoch else { return };
         for (_, decided) in epoch
             .undecided
@@ -641,8 +651,8 @@ impl ParkingCore {
             _ => self.store.begin_save(Arc::clone(&self.settled), own.as_deref()),
         }
         self.is_due = false;
-        self.reach(ParkingSaveStep::Saving);
-        self.saving = Some(ParkingSaveState {
+        self.reach(ParkedOperationsSavePhase::Saving);
+        self.saving = Some(ParkedOperationsSaveInFlight {
             through: self.through,
             epoch: own.map(|set| (set, execution.executed())),
         });
@@ -654,7 +664,7 @@ impl ParkingCore {
             .saving
             .take()
             .expect("the store completes only a save that has begun");
-        self.reach(ParkingSaveStep::Saved);
+        self.reach(ParkedOperationsSavePhase::Saved);
         self.cleared = self.cleared.max(saving.through);
         if let Some((set, executed)) = saving.epoch {
             // Changes since the save began may have been the first to hold execution, at a later position.

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use raftlog_application::parked::{ParkedOperationSet, STATE_WITH_PARKED};
-use raftlog_history::{DiskReadPurpose, LogReadView};
+use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
 use raftlog_time::UnixMicros;
 
-use super::files::{ParkedOperationFrames, ParkingFiles, STEP_BYTES};
-use super::format::{self, ParkedFailureRecord, ParkingManifest};
+use super::files::{ParkedOperationFrames, ParkedOperationsFileSet, STEP_BYTES};
+use super::format::{self, ParkedFailureRecord, ParkedOperationsManifest};
 use crate::config::ExecutionConfig;
 use crate::effect::{ExecutionEffectSink, ExecutorRequest, ExecutorSnapshotState};
 use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
@@ -53,7 +53,7 @@ impl ParkedOperationDetails {
 }
 
 #[derive(Debug)]
-enum ParkingStoreJob {
+enum ParkedOperationsStoreJob {
     /// Copies the `missing` operations from the log, and then writes the errors and the manifest.
     Save {
         set: Arc<ParkedOperationSet>,
@@ -72,7 +72,7 @@ enum ParkingStoreJob {
 
 /// The state of a snapshot, as far as it has arrived.
 #[derive(Debug)]
-struct IncomingParkingSnapshot {
+struct IncomingParkedOperationsSnapshot {
     position: OperationIndex,
     has_header: bool,
     set: Option<ParkedOperationSet>,
@@ -83,17 +83,17 @@ struct IncomingParkingSnapshot {
 }
 
 #[derive(Debug)]
-pub(super) struct ParkingStore {
+pub(super) struct ParkedOperationsStore {
     config: ExecutionConfig,
-    files: ParkingFiles,
+    files: ParkedOperationsFileSet,
     /// The set of the last save, or of a snapshot. The current file has the copies for it.
     set: Arc<ParkedOperationSet>,
     /// The details of every operation that has a copy or is about to get one.
     pub(super) details: BTreeMap<OperationIndex, ParkedOperationDetails>,
-    job: Option<ParkingStoreJob>,
+    job: Option<ParkedOperationsStoreJob>,
     /// The frames that the job appends next.
     unwritten: ParkedOperationFrames,
-    incoming: Option<IncomingParkingSnapshot>,
+    incoming: Option<IncomingParkedOperationsSnapshot>,
     /// The operations that the executor waits for: those that are still to be read, and the others.
     load: Option<(VecDeque<OperationIndex>, Vec<LogOperation>)>,
     /// The pending read is for `load`.
@@ -106,13 +106,13 @@ pub(super) struct ParkingStore {
     is_outdated: bool,
 }
 
-impl ParkingStore {
+impl ParkedOperationsStore {
     pub(super) fn open(
         config: &ExecutionConfig,
         disk: &mut dyn DiskBackend,
-    ) -> Result<(Self, Option<ParkingManifest>), StorageOpenError> {
+    ) -> Result<(Self, Option<ParkedOperationsManifest>), StorageOpenError> {
         let mut details = BTreeMap::new();
-        let (mut files, found) = ParkingFiles::open(disk, |operation, failures| {
+        let (mut files, found) = ParkedOperationsFileSet::open(disk, |operation, failures| {
             details.insert(operation.index, ParkedOperationDetails::of(operation, failures));
         })?;
         if config.executor == ExecutorKind::None {
@@ -166,7 +166,7 @@ impl ParkingStore {
     }
 
     pub(super) fn is_saving(&self) -> bool {
-        matches!(self.job, Some(ParkingStoreJob::Save { .. }))
+        matches!(self.job, Some(ParkedOperationsStoreJob::Save { .. }))
     }
 
     /// Whether a save may begin.
@@ -200,7 +200,7 @@ impl ParkingStore {
             .filter_map(|index| Some((*index, &self.details.get(index)?.failures)));
         let errors = Some(format::encode_errors(failures));
         self.is_outdated = false;
-        self.job = Some(ParkingStoreJob::Save {
+        self.job = Some(ParkedOperationsStoreJob::Save {
             set,
             needed,
             missing,
@@ -224,7 +224,7 @@ impl ParkingStore {
     /// Takes the next steps. Returns whether a save is complete.
     pub(super) fn advance(
         &mut self,
-        log: &mut LogReadView<'_>,
+        log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> bool {
         if let Some((_, operations)) = self.load.take_if(|(unread, _)| unread.is_empty()) {
@@ -240,11 +240,11 @@ impl ParkingStore {
         }
         if self.job.is_none() && self.incoming.is_some() && self.files.can_begin_spare() {
             self.files.begin_spare();
-            self.job = Some(ParkingStoreJob::Receive);
+            self.job = Some(ParkedOperationsStoreJob::Receive);
         }
         match (&self.job, &mut self.incoming) {
-            (Some(ParkingStoreJob::Save { .. }), _) => self.copy_from_log(log),
-            (Some(ParkingStoreJob::Receive), Some(incoming)) => {
+            (Some(ParkedOperationsStoreJob::Save { .. }), _) => self.copy_from_log(log),
+            (Some(ParkedOperationsStoreJob::Receive), Some(incoming)) => {
                 self.unwritten = std::mem::take(&mut incoming.unwritten);
             }
             _ => {}
@@ -254,18 +254,22 @@ impl ParkingStore {
             return false;
         }
         match &self.job {
-            Some(ParkingStoreJob::Save { reads_log: false, .. }) => return self.finish_save(effects),
-            Some(ParkingStoreJob::Rewrite(unread)) if unread.is_empty() => self.take_spare(),
-            Some(ParkingStoreJob::Rewrite(unread)) => self.files.read(unread.iter().copied(), effects),
+            Some(ParkedOperationsStoreJob::Save { reads_log: false, .. }) => {
+                return self.finish_save(effects);
+            }
+            Some(ParkedOperationsStoreJob::Rewrite(unread)) if unread.is_empty() => self.take_spare(),
+            Some(ParkedOperationsStoreJob::Rewrite(unread)) => {
+                self.files.read(unread.iter().copied(), effects)
+            }
             _ => {}
         }
         false
     }
 
     /// Collects the next missing copies. An operation that the log no longer has was released later, or executed here.
-    fn copy_from_log(&mut self, log: &mut LogReadView<'_>) {
+    fn copy_from_log(&mut self, log: &mut ReplicatorLogReader<'_>) {
         let mut bytes = 0;
-        while let Some(ParkingStoreJob::Save {
+        while let Some(ParkedOperationsStoreJob::Save {
             missing,
             reads_log: reads_log @ false,
             ..
@@ -293,7 +297,7 @@ impl ParkingStore {
 
     /// Takes operations of the log, from the first missing operation on. Returns the size of the new copies.
     pub(super) fn read_back(&mut self, operations: Vec<LogOperation>) -> usize {
-        let Some(ParkingStoreJob::Save {
+        let Some(ParkedOperationsStoreJob::Save {
             missing, reads_log, ..
         }) = &mut self.job
         else {
@@ -320,7 +324,7 @@ impl ParkingStore {
 
     fn finish_save(&mut self, effects: &mut dyn ExecutionEffectSink) -> bool {
         let on_leader = self.config.is_on_leader();
-        let Some(ParkingStoreJob::Save {
+        let Some(ParkedOperationsStoreJob::Save {
             set, needed, errors, ..
         }) = &mut self.job
         else {
@@ -361,7 +365,7 @@ impl ParkingStore {
             // A rewrite that succeeds lifts this limit again.
             self.rewrite_below = needed_bytes / RETRY_SHRINK_FACTOR + 1;
             self.files.begin_spare();
-            self.job = Some(ParkingStoreJob::Rewrite(needed.into_iter().collect()));
+            self.job = Some(ParkedOperationsStoreJob::Rewrite(needed.into_iter().collect()));
         }
         is_due
     }
@@ -398,7 +402,7 @@ impl ParkingStore {
                     operations.push(operation);
                 }
             }
-        } else if let Some(ParkingStoreJob::Rewrite(unread)) = &mut self.job {
+        } else if let Some(ParkedOperationsStoreJob::Rewrite(unread)) = &mut self.job {
             unread.drain(..frames.len());
             self.unwritten = frames;
             if self.files.is_full() {
@@ -443,14 +447,16 @@ impl ParkingStore {
         if offset == 0 {
             self.abandon_snapshot();
         }
-        let incoming = self.incoming.get_or_insert_with(|| IncomingParkingSnapshot {
-            position,
-            has_header: false,
-            set: None,
-            rest: Bytes::new(),
-            unwritten: Vec::new(),
-            details: BTreeMap::new(),
-        });
+        let incoming = self
+            .incoming
+            .get_or_insert_with(|| IncomingParkedOperationsSnapshot {
+                position,
+                has_header: false,
+                set: None,
+                rest: Bytes::new(),
+                unwritten: Vec::new(),
+                details: BTreeMap::new(),
+            });
         let mut from = Bytes::from([&incoming.rest[..], data].concat());
         if !incoming.has_header && from.len() >= STATE_HEADER_BYTES {
             incoming.has_header = true;
@@ -481,7 +487,8 @@ impl ParkingStore {
 
     /// Checks that the chunks have ended with a frame. The error is a phrase.
     pub(super) fn check_snapshot_end(&self) -> anyhow::Result<()> {
-        let is_cut = |incoming: &IncomingParkingSnapshot| incoming.set.is_none() || !incoming.rest.is_empty();
+        let is_cut =
+            |incoming: &IncomingParkedOperationsSnapshot| incoming.set.is_none() || !incoming.rest.is_empty();
         match &self.incoming {
             Some(incoming) if is_cut(incoming) => Err(anyhow!("its parked operations are cut short")),
             _ => Ok(()),
@@ -496,7 +503,7 @@ impl ParkingStore {
         self.incoming = None;
         if self
             .job
-            .take_if(|job| matches!(job, ParkingStoreJob::Receive))
+            .take_if(|job| matches!(job, ParkedOperationsStoreJob::Receive))
             .is_some()
         {
             self.files.abandon_spare();
@@ -506,8 +513,9 @@ impl ParkingStore {
     /// Replaces set and copies by those of the complete snapshot, once they are written. Returns its position. The next save makes that
     /// durable.
     pub(super) fn take_snapshot(&mut self) -> Option<OperationIndex> {
-        let is_written =
-            matches!(self.job, Some(ParkingStoreJob::Receive)) && self.files.is_idle() && self.takes_chunk();
+        let is_written = matches!(self.job, Some(ParkedOperationsStoreJob::Receive))
+            && self.files.is_idle()
+            && self.takes_chunk();
         let mut incoming = self.incoming.take_if(|_| is_written)?;
         for (index, details) in &mut incoming.details {
             // No other member knows the failures of this replicator's own attempts.

@@ -6,14 +6,14 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::NotExecutedReason;
 use raftlog_time::UnixMicros;
 
-use super::ParkingCore;
-use crate::scheduler::{ParkedEntry, ParkedOperationSelection, ParkedState, ParkedStatus};
+use super::ParkedOperationsCore;
+use crate::scheduler::{ParkedOperationMetadata, ParkedOperationSelection, ParkedRetryStatus, ParkedState};
 
 /// A parked operation in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedParkedOperation {
     /// The operation and its status.
-    pub entry: ParkedEntry,
+    pub entry: ParkedOperationMetadata,
     /// Its time; 0 if it has none.
     pub time: UnixMicros,
     /// The leader's term at its last failure here; 0 if every replicator executes, or if that is unknown.
@@ -22,19 +22,19 @@ pub struct ListedParkedOperation {
 
 /// A part of the parked operations.
 #[derive(Debug)]
-pub struct ParkedPage {
+pub struct ParkedOperationsPage {
     /// In ascending order.
     pub parked: Vec<ListedParkedOperation>,
     /// The known outcomes of the operations that were selected by index.
     pub outcomes: Vec<(OperationIndex, ExecutionOutcome)>,
-    /// See [`ParkingCore::is_current`].
+    /// See [`ParkedOperationsCore::is_current`].
     pub is_current: bool,
 }
 
 /// The parked operations in numbers. They follow the replicator's own executor like the outcomes in the same status, and the leader's
 /// set with the next save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ParkedCounts {
+pub struct ParkedOperationCounts {
     /// All parked operations.
     pub operations: u64,
     /// Parked operations that have failed permanently, and wait for an administrator.
@@ -47,7 +47,7 @@ pub struct ParkedCounts {
     pub has_unexecuted: bool,
 }
 
-impl ParkedCounts {
+impl ParkedOperationCounts {
     /// Updates the set and these counts for a change of one operation of this weight. Unlike a recount, its cost does not grow with the
     /// set.
     pub(super) fn apply_change(
@@ -84,7 +84,7 @@ impl ParkedCounts {
 
 /// Why a replicator does not park, or does not execute at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ParkingObstacle {
+pub enum OperationParkingBlockedReason {
     /// The set cannot be replicated.
     #[error(
         "with --execute-on leader, operations are parked only from feature level 3 on: see 'raftctl feature-level'"
@@ -108,7 +108,7 @@ pub(super) fn operation_state(state: ParkedState) -> ParkedOperationState {
     }
 }
 
-impl ParkingCore {
+impl ParkedOperationsCore {
     /// The most recent set that this replicator knows, without drops and skips that are not durable.
     fn latest(&self) -> &ParkedOperationSet {
         self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.visible)
@@ -176,14 +176,14 @@ impl ParkingCore {
         self.list(selection, after).take(limit).collect()
     }
 
-    /// Like [`ParkingCore::parked`], with what has become of the operations that are selected by index.
+    /// Like [`ParkedOperationsCore::parked`], with what has become of the operations that are selected by index.
     pub fn page(
         &self,
         selection: &ParkedOperationSelection,
         after: OperationIndex,
         limit: usize,
         executed: OperationIndex,
-    ) -> ParkedPage {
+    ) -> ParkedOperationsPage {
         let indexes = match selection {
             ParkedOperationSelection::Indexes(indexes) if self.config.executor.can_park_or_skip() => {
                 &indexes[..]
@@ -195,7 +195,7 @@ impl ParkingCore {
             Some(NotExecutedReason::Unknown) => None,
             Some(cause) => Some((index, cause.into())),
         };
-        ParkedPage {
+        ParkedOperationsPage {
             parked: self.parked(selection, after, limit),
             outcomes: indexes.iter().filter_map(outcome).collect(),
             is_current: self.is_current(),
@@ -203,7 +203,7 @@ impl ParkingCore {
     }
 
     /// The parked operations in numbers, and why no more can be parked.
-    pub fn status(&self) -> (ParkedCounts, Option<ParkingObstacle>) {
+    pub fn status(&self) -> (ParkedOperationCounts, Option<OperationParkingBlockedReason>) {
         (self.counts(), self.obstacle())
     }
 
@@ -235,7 +235,7 @@ impl ParkingCore {
     /// An operation without a copy has only its index and state.
     pub(super) fn listed(&self, index: OperationIndex, state: ParkedOperationState) -> ListedParkedOperation {
         let details = self.store.details.get(&index).cloned().unwrap_or_default();
-        let status = ParkedStatus {
+        let status = ParkedRetryStatus {
             state: match state {
                 ParkedOperationState::Waiting => ParkedState::Waiting,
                 ParkedOperationState::Retrying => ParkedState::Retrying,
@@ -246,7 +246,7 @@ impl ParkingCore {
             attempts: details.failures.attempts,
             error: details.failures.error,
         };
-        let entry = ParkedEntry {
+        let entry = ParkedOperationMetadata {
             index,
             subject: details.subject,
             weight: details.weight,
@@ -260,10 +260,10 @@ impl ParkingCore {
     }
 
     /// The parked operations in numbers.
-    pub fn counts(&self) -> ParkedCounts {
+    pub fn counts(&self) -> ParkedOperationCounts {
         // The executed index may pass a skip before that is durable.
         let has_own = self.epoch.as_ref().is_some_and(|epoch| !epoch.set.is_empty());
-        ParkedCounts {
+        ParkedOperationCounts {
             has_unexecuted: self.counts.has_unexecuted || has_own,
             ..self.counts
         }
@@ -275,7 +275,7 @@ impl ParkingCore {
     }
 
     pub(super) fn count(&mut self) {
-        let mut counts = ParkedCounts::without_sums(self.latest());
+        let mut counts = ParkedOperationCounts::without_sums(self.latest());
         for (index, state) in self.latest().parked_from(OperationIndex(0)) {
             counts.given_up += u64::from(state == ParkedOperationState::GivenUp);
             counts.bytes += self.store.weight(index);
@@ -284,13 +284,15 @@ impl ParkingCore {
         self.revision += 1;
     }
 
-    pub(crate) fn obstacle(&self) -> Option<ParkingObstacle> {
+    pub(crate) fn obstacle(&self) -> Option<OperationParkingBlockedReason> {
         if !self.config.parks {
-            (self.latest().parked_count() > 0).then_some(ParkingObstacle::FlagMissing)
+            (self.latest().parked_count() > 0).then_some(OperationParkingBlockedReason::FlagMissing)
         } else if self.config.is_on_leader() && !self.is_replicated && self.epoch.is_some() {
-            Some(ParkingObstacle::FeatureLevel)
+            Some(OperationParkingBlockedReason::FeatureLevel)
         } else {
-            self.store.is_full().then_some(ParkingObstacle::DiskFull)
+            self.store
+                .is_full()
+                .then_some(OperationParkingBlockedReason::DiskFull)
         }
     }
 }

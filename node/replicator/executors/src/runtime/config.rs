@@ -8,7 +8,7 @@ use raftlog_delivery::{ATTEMPT_TIMEOUT, CommandLine, HttpDeliveryFlags, SecretUr
 use raftlog_net::address;
 use raftlog_raft::ids::NodeNumber;
 
-use crate::config::{ExecuteOn, ExecutionConfig};
+use crate::config::{ExecutionConfig, ExecutorPlacement};
 use crate::runtime::flags::{ExecMode, ExecutorFlags};
 use crate::scheduler::{self, ExecutorRetryPolicy, OnFailure};
 use crate::snapshot_header::ExecutorKind;
@@ -55,7 +55,7 @@ pub enum ExecutorConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeliveryExecutorConfig {
     pub(super) attempt_timeout: Duration,
-    pub(super) schedule: scheduler::SchedulerConfig,
+    pub(super) schedule: scheduler::DeliverySchedulerConfig,
     pub(super) dead_letters_bytes_max: u64,
 }
 
@@ -72,7 +72,7 @@ impl ExecutorConfig {
     }
 
     /// The settings of the scheduler, for the executors that have one.
-    pub(super) fn schedule(&self) -> Option<&scheduler::SchedulerConfig> {
+    pub(super) fn schedule(&self) -> Option<&scheduler::DeliverySchedulerConfig> {
         match self {
             Self::Log | Self::None | Self::StateMachine { .. } => None,
             Self::Http { delivery, .. } | Self::Exec { delivery, .. } => Some(&delivery.schedule),
@@ -80,11 +80,13 @@ impl ExecutorConfig {
     }
 
     /// The settings of the core for this executor.
-    pub fn execution(&self, node: NodeNumber, execute_on: ExecuteOn) -> ExecutionConfig {
+    pub fn execution(&self, node: NodeNumber, execute_on: ExecutorPlacement) -> ExecutionConfig {
         let mut config = ExecutionConfig {
             executor: self.kind(),
             execute_on,
-            parks: self.schedule().is_some_and(scheduler::SchedulerConfig::parks),
+            parks: self
+                .schedule()
+                .is_some_and(scheduler::DeliverySchedulerConfig::parks),
             ..ExecutionConfig::new(node)
         };
         if let Some(schedule) = self.schedule().filter(|schedule| !schedule.is_serial()) {
@@ -152,7 +154,7 @@ fn delivery_config(flags: &ExecutorFlags) -> anyhow::Result<DeliveryExecutorConf
     let (wait_first, wait_longest) = flags.retry_backoff.map_or((WAIT_FIRST, WAIT_LONGEST), |backoff| {
         (backoff.first, backoff.longest)
     });
-    let defaults = scheduler::SchedulerConfig::new(ExecutorRetryPolicy {
+    let defaults = scheduler::DeliverySchedulerConfig::new(ExecutorRetryPolicy {
         wait_first,
         wait_longest,
         attempts_max: flags.attempts_max,
@@ -160,7 +162,7 @@ fn delivery_config(flags: &ExecutorFlags) -> anyhow::Result<DeliveryExecutorConf
     });
     Ok(DeliveryExecutorConfig {
         attempt_timeout: flags.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
-        schedule: scheduler::SchedulerConfig {
+        schedule: scheduler::DeliverySchedulerConfig {
             parallel: flags.parallel.map_or(defaults.parallel, usize::from),
             batch: flags.batch.map(usize::from),
             park_after: flags.park_after.unwrap_or(defaults.park_after),
@@ -267,7 +269,7 @@ mod tests {
         );
         let delivery = DeliveryExecutorConfig {
             attempt_timeout: Duration::from_secs(30),
-            schedule: scheduler::SchedulerConfig::new(ExecutorRetryPolicy {
+            schedule: scheduler::DeliverySchedulerConfig::new(ExecutorRetryPolicy {
                 wait_first: Duration::from_millis(100),
                 wait_longest: Duration::from_secs(30),
                 attempts_max: None,

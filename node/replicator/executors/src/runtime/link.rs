@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_history::FetchError;
+use raftlog_history::OperationFetchError;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
@@ -21,11 +21,11 @@ pub trait ExecutorLogSource: Send + Sync {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-    ) -> Option<Result<Vec<LogOperation>, FetchError>>;
+    ) -> Option<Result<Vec<LogOperation>, OperationFetchError>>;
 }
 
 /// The parts of the process that an executor needs.
-pub struct ExecutorHost {
+pub struct ExecutorProcessResources {
     /// The log.
     pub source: Arc<dyn ExecutorLogSource>,
     /// Set before the first operation arrives.
@@ -35,9 +35,9 @@ pub struct ExecutorHost {
 }
 
 /// The task's side of an [`ExecutorRuntime`](super::ExecutorRuntime).
-pub(super) struct ExecutorTaskLink {
+pub(super) struct ExecutorTaskContext {
     pub(super) node: NodeNumber,
-    pub(super) host: ExecutorHost,
+    pub(super) host: ExecutorProcessResources,
     pub(super) queries: mpsc::Receiver<PendingExecutorQuery>,
     pub(super) status: watch::Sender<ExecutorStatus>,
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::Level;
 
 use super::escape::shown;
-use crate::runtime::run_tracker::RevocableOperationRun;
+use crate::runtime::run_tracker::RevocableExecutionBatch;
 
 /// Bytes of lines that are written together; a longer line is written alone.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -27,20 +27,20 @@ const FAST: Duration = Duration::from_millis(10);
 const LINE_BYTES: usize = 512;
 
 /// Prints operations in order.
-pub(super) struct LogExecutor {
+pub(super) struct StdoutExecutor {
     pub(super) node: NodeNumber,
     pub(super) format: LogFormat,
     pub(super) lines: LogLineQueue,
     pub(super) status: watch::Sender<ExecutorStatus>,
 }
 
-impl LogExecutor {
+impl StdoutExecutor {
     /// Runs until `runs` ends. `executed` advances once the lines have left the process, so that executed
     /// operations outlive a kill. A slow reader of stdout delays only this executor, as the core bounds how
     /// much it hands out.
     pub(super) async fn run(
         self,
-        mut runs: mpsc::Receiver<RevocableOperationRun>,
+        mut runs: mpsc::Receiver<RevocableExecutionBatch>,
         executed: watch::Sender<OperationIndex>,
     ) {
         let mut chunk_bytes = CHUNK_BYTES;
@@ -57,7 +57,7 @@ impl LogExecutor {
     /// Stops at the first run that is revoked.
     async fn print_all(
         &self,
-        runs: &[RevocableOperationRun],
+        runs: &[RevocableExecutionBatch],
         chunk_bytes: &mut usize,
         executed: &watch::Sender<OperationIndex>,
     ) {
@@ -206,7 +206,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::runtime::run_tracker::ExecutorRunTracker;
+    use crate::runtime::run_tracker::ExecutionPermitTracker;
 
     /// Stdout that blocks until the sender is dropped.
     struct MockBlockedStdout {
@@ -226,8 +226,8 @@ mod tests {
         }
     }
 
-    fn executor(format: LogFormat, writer: impl Write + Send + 'static) -> LogExecutor {
-        LogExecutor {
+    fn executor(format: LogFormat, writer: impl Write + Send + 'static) -> StdoutExecutor {
+        StdoutExecutor {
             node: 2,
             format,
             lines: LogLineQueue::to(writer).unwrap(),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     /// An executor whose stdout blocks until the sender is dropped, and the bytes written to it.
-    fn blocked_executor() -> (LogExecutor, Sender<()>, Arc<Mutex<Vec<u8>>>) {
+    fn blocked_executor() -> (StdoutExecutor, Sender<()>, Arc<Mutex<Vec<u8>>>) {
         let (blocker, reads) = channel();
         let seen = Arc::new(Mutex::new(Vec::new()));
         let reader = MockBlockedStdout {
@@ -259,8 +259,8 @@ mod tests {
         operations.collect()
     }
 
-    fn new_run(held: &ExecutorRunTracker, from: u64, to: u64) -> RevocableOperationRun {
-        let run = crate::effect::OperationRun {
+    fn new_run(held: &ExecutionPermitTracker, from: u64, to: u64) -> RevocableExecutionBatch {
+        let run = crate::effect::ExecutorOperationBatch {
             operations: run(from, to),
             leader_term: None,
         };
@@ -286,7 +286,7 @@ mod tests {
     #[tokio::test]
     async fn revoked_runs_are_released_and_not_printed() {
         let (executor, blocker, seen) = blocked_executor();
-        let mut held = ExecutorRunTracker::default();
+        let mut held = ExecutionPermitTracker::default();
         let (runs, queue) = mpsc::channel(8);
         let (executed, done) = watch::channel(OperationIndex(0));
         let task = tokio::spawn(executor.run(queue, executed));
@@ -318,7 +318,7 @@ mod tests {
     #[tokio::test]
     async fn an_operation_counts_as_executed_only_after_its_line_is_written() {
         let (executor, blocker, seen) = blocked_executor();
-        let held = ExecutorRunTracker::default();
+        let held = ExecutionPermitTracker::default();
         let (runs, queue) = mpsc::channel(8);
         let (executed, mut done) = watch::channel(OperationIndex(0));
         let task = tokio::spawn(executor.run(queue, executed));
@@ -346,7 +346,7 @@ mod tests {
     async fn stubs_count_as_executed_without_a_line() {
         let (executor, blocker, seen) = blocked_executor();
         drop(blocker);
-        let held = ExecutorRunTracker::default();
+        let held = ExecutionPermitTracker::default();
         let (executed, done) = watch::channel(OperationIndex(0));
         let mut chunk_bytes = CHUNK_BYTES;
         for (from, to) in [(1, 1), (2, 4)] {

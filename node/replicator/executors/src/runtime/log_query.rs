@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_history::FetchError;
+use raftlog_history::OperationFetchError;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ExecutorQueryRejection, LogOperation, QueryRejectionKind};
@@ -71,15 +71,17 @@ fn requested_index(
 /// The operation at `index` from the log's response.
 fn operation(
     index: OperationIndex,
-    fetched: Result<Vec<LogOperation>, FetchError>,
+    fetched: Result<Vec<LogOperation>, OperationFetchError>,
 ) -> Result<Bytes, ExecutorQueryRejection> {
     let operations = match fetched {
         Ok(operations) => operations,
-        Err(FetchError::Busy(busy)) => return Err(rejection(QueryRejectionKind::Busy, busy.to_string())),
-        Err(FetchError::Damaged(damaged)) => {
+        Err(OperationFetchError::Busy(busy)) => {
+            return Err(rejection(QueryRejectionKind::Busy, busy.to_string()));
+        }
+        Err(OperationFetchError::Damaged(damaged)) => {
             return Err(rejection(QueryRejectionKind::Busy, damaged.to_string()));
         }
-        Err(FetchError::Compacted { first }) => {
+        Err(OperationFetchError::Compacted { first }) => {
             return Err(rejection(
                 QueryRejectionKind::OutOfRange,
                 format!("operation {index} is no longer held: the first operation held has index {first}"),
@@ -170,11 +172,14 @@ mod tests {
             Err(ExecutorQueryRejection { why: QueryRejectionKind::TooLong, message: why }) if why.contains("65537")
         ));
         assert!(matches!(
-            operation(OperationIndex(3), Err(FetchError::Compacted { first: OperationIndex(5) })),
+            operation(OperationIndex(3), Err(OperationFetchError::Compacted { first: OperationIndex(5) })),
             Err(ExecutorQueryRejection { why: QueryRejectionKind::OutOfRange, message: why }) if why.contains("index 5")
         ));
         assert!(matches!(
-            operation(OperationIndex(3), Err(FetchError::Busy(TooManyPendingError(9)))),
+            operation(
+                OperationIndex(3),
+                Err(OperationFetchError::Busy(TooManyPendingError(9)))
+            ),
             Err(ExecutorQueryRejection {
                 why: QueryRejectionKind::Busy,
                 ..

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use raftlog_proto::v1::{ExecutionOutcome, ExecutionOutcomes, OutcomeRun};
 use raftlog_raft::ids::OperationIndex;
 
-use crate::config::ExecuteOn;
+use crate::config::ExecutorPlacement;
 use crate::snapshot_header::ExecutorKind;
 
 /// The latest outcomes. They change only where an operation has another outcome than the operation before it.
@@ -28,7 +28,7 @@ impl ExecutionOutcomeTracker {
     /// Earlier processes have dealt with the operations up to `executed`. Those up to `compacted` may have come in a snapshot.
     pub(crate) fn new(
         kind: ExecutorKind,
-        execute_on: ExecuteOn,
+        execute_on: ExecutorPlacement,
         may_skip: bool,
         compacted: OperationIndex,
         executed: OperationIndex,
@@ -50,7 +50,7 @@ impl ExecutionOutcomeTracker {
             ahead: BTreeMap::new(),
             has_changed: false,
         };
-        if execute_on == ExecuteOn::EveryNode && !may_skip {
+        if execute_on == ExecutorPlacement::EveryNode && !may_skip {
             let doubtful = if has_state {
                 OperationIndex(0)
             } else {
@@ -207,7 +207,7 @@ mod tests {
     fn with_parked(parked: &[u64], executed: u64) -> ExecutionOutcomeTracker {
         let mut outcomes = ExecutionOutcomeTracker::new(
             ExecutorKind::Http,
-            ExecuteOn::Leader,
+            ExecutorPlacement::Leader,
             true,
             OperationIndex(0),
             OperationIndex(0),
@@ -223,7 +223,7 @@ mod tests {
     fn executed_skipped_and_passed_operations_are_told_apart() {
         let mut outcomes = ExecutionOutcomeTracker::new(
             ExecutorKind::Http,
-            ExecuteOn::Leader,
+            ExecutorPlacement::Leader,
             true,
             OperationIndex(0),
             OperationIndex(2),
@@ -274,10 +274,15 @@ mod tests {
     #[test]
     fn earlier_operations_count_as_executed_only_without_an_alternative() {
         for (kind, execute_on, may_skip, expected) in [
-            (ExecutorKind::Log, ExecuteOn::EveryNode, false, "xx-"),
-            (ExecutorKind::StateMachine, ExecuteOn::EveryNode, false, "xxx"),
-            (ExecutorKind::Exec, ExecuteOn::EveryNode, true, "??-"),
-            (ExecutorKind::Exec, ExecuteOn::Leader, false, "??-"),
+            (ExecutorKind::Log, ExecutorPlacement::EveryNode, false, "xx-"),
+            (
+                ExecutorKind::StateMachine,
+                ExecutorPlacement::EveryNode,
+                false,
+                "xxx",
+            ),
+            (ExecutorKind::Exec, ExecutorPlacement::EveryNode, true, "??-"),
+            (ExecutorKind::Exec, ExecutorPlacement::Leader, false, "??-"),
         ] {
             let mut outcomes = ExecutionOutcomeTracker::new(
                 kind,
@@ -296,7 +301,7 @@ mod tests {
         for (kind, expected) in [(ExecutorKind::Http, "??x"), (ExecutorKind::StateMachine, "xxx")] {
             let outcomes = ExecutionOutcomeTracker::new(
                 kind,
-                ExecuteOn::EveryNode,
+                ExecutorPlacement::EveryNode,
                 false,
                 OperationIndex(2),
                 OperationIndex(3),
@@ -309,7 +314,7 @@ mod tests {
     fn oldest_outcomes_become_unknown() {
         let mut outcomes = ExecutionOutcomeTracker::new(
             ExecutorKind::Http,
-            ExecuteOn::Leader,
+            ExecutorPlacement::Leader,
             true,
             OperationIndex(0),
             OperationIndex(0),

@@ -21,13 +21,13 @@ const UNKNOWN: u64 = 0;
 
 /// Clones share the same hashes.
 #[derive(Debug, Clone, Default)]
-pub struct ResultHashCache {
-    kept: Arc<Mutex<RecentResultHashes>>,
-    metrics: ResultHashMetrics,
+pub struct ApplyResultHashCache {
+    kept: Arc<Mutex<RecentApplyResultHashes>>,
+    metrics: ApplyResultHashMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct ResultHashMetrics {
+    struct ApplyResultHashMetrics {
         /// Times that the state machine applied operations again with other results than before
         changed: Counter = "raft_replicator_results_changed",
         /// The first operation whose result now differs from the one that the state machine gave first; 0 if there is none
@@ -39,7 +39,7 @@ raftlog_metrics::declare! {
 
 /// The hashes that a client asked for.
 #[derive(Debug, Default, PartialEq)]
-pub struct KnownResultHashes {
+pub struct ApplyResultHashesResponse {
     /// The state machine declares that the results of members may differ.
     pub may_differ: bool,
     /// Ascending by index, without unknown results.
@@ -48,7 +48,7 @@ pub struct KnownResultHashes {
 
 /// The state that a state machine reports when it connects.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AttachedMachineState {
+pub(crate) struct StateMachineHandshakeInfo {
     pub(crate) cluster: ClusterId,
     /// The last operation that the state includes.
     pub(crate) applied: OperationIndex,
@@ -59,7 +59,7 @@ pub(crate) struct AttachedMachineState {
 }
 
 #[derive(Debug, Default)]
-struct RecentResultHashes {
+struct RecentApplyResultHashes {
     /// The cluster of the operations.
     cluster: Option<ClusterId>,
     may_differ: bool,
@@ -77,8 +77,8 @@ struct RecentResultHashes {
     acknowledged: BTreeMap<OperationIndex, u64>,
 }
 
-impl RecentResultHashes {
-    fn attach(&mut self, attached: AttachedMachineState) {
+impl RecentApplyResultHashes {
+    fn attach(&mut self, attached: StateMachineHandshakeInfo) {
         let is_unrelated = attached.is_foreign || self.cluster != Some(attached.cluster);
         let is_inherited = self.cluster.is_none() && attached.applied > OperationIndex(0);
         if is_unrelated && !is_inherited || attached.applied < self.applied {
@@ -164,13 +164,13 @@ impl RecentResultHashes {
     }
 }
 
-impl ResultHashCache {
-    fn kept(&self) -> MutexGuard<'_, RecentResultHashes> {
+impl ApplyResultHashCache {
+    fn kept(&self) -> MutexGuard<'_, RecentApplyResultHashes> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The state machine has connected.
-    pub(crate) fn attach(&self, attached: AttachedMachineState) {
+    pub(crate) fn attach(&self, attached: StateMachineHandshakeInfo) {
         self.metrics.may_differ.set(i64::from(attached.may_differ));
         self.kept().attach(attached);
     }
@@ -214,16 +214,16 @@ impl ResultHashCache {
     }
 
     /// The known results of `cluster` from an operation on.
-    pub fn known(&self, cluster: Option<ClusterId>, from: OperationIndex) -> KnownResultHashes {
+    pub fn known(&self, cluster: Option<ClusterId>, from: OperationIndex) -> ApplyResultHashesResponse {
         let mut kept = self.kept();
         if kept.cluster.is_none() || kept.cluster != cluster {
-            return KnownResultHashes::default();
+            return ApplyResultHashesResponse::default();
         }
         let may_differ = kept.may_differ;
         let (first, hashes) = kept.since(from);
         drop(kept);
         let results = runs(first, &hashes);
-        KnownResultHashes { may_differ, results }
+        ApplyResultHashesResponse { may_differ, results }
     }
 
     /// The state with its known results of `cluster` in an inclusive range, for the comparison among nodes.
@@ -276,8 +276,8 @@ mod tests {
         ClusterId::new(id).unwrap()
     }
 
-    fn attached(applied: OperationIndex) -> AttachedMachineState {
-        AttachedMachineState {
+    fn attached(applied: OperationIndex) -> StateMachineHandshakeInfo {
+        StateMachineHandshakeInfo {
             cluster: cluster(7),
             applied,
             is_foreign: false,
@@ -287,7 +287,7 @@ mod tests {
 
     /// Results after `applied`, each a text.
     fn put(
-        hashes: &ResultHashCache,
+        hashes: &ApplyResultHashCache,
         applied: OperationIndex,
         results: &[&'static str],
     ) -> Option<OperationIndex> {
@@ -297,7 +297,7 @@ mod tests {
         hashes.put(last, &results)
     }
 
-    fn runs(hashes: &ResultHashCache, from: OperationIndex) -> Vec<(OperationIndex, Vec<u64>)> {
+    fn runs(hashes: &ApplyResultHashCache, from: OperationIndex) -> Vec<(OperationIndex, Vec<u64>)> {
         let known = hashes.known(Some(cluster(7)), from).results;
         known
             .into_iter()
@@ -311,8 +311,8 @@ mod tests {
 
     #[test]
     fn state_that_outlives_its_replicator_gets_no_new_id() {
-        let hashes = ResultHashCache::default();
-        hashes.attach(AttachedMachineState {
+        let hashes = ApplyResultHashCache::default();
+        hashes.attach(StateMachineHandshakeInfo {
             is_foreign: true,
             ..attached(OperationIndex(4))
         });
@@ -323,10 +323,10 @@ mod tests {
 
     #[test]
     fn operations_without_results_are_left_out() {
-        let hashes = ResultHashCache::default();
+        let hashes = ApplyResultHashCache::default();
         assert_eq!(
             hashes.known(None, OperationIndex(0)),
-            KnownResultHashes::default()
+            ApplyResultHashesResponse::default()
         );
         hashes.attach(attached(OperationIndex(4)));
         put(&hashes, OperationIndex(4), &["a", "b"]);
@@ -354,7 +354,7 @@ mod tests {
         assert_eq!(runs(&hashes, OperationIndex::MAX), []);
         assert_eq!(
             hashes.known(Some(cluster(8)), OperationIndex(0)),
-            KnownResultHashes::default()
+            ApplyResultHashesResponse::default()
         );
         // The results of operations that the state machine applied and did not acknowledge before it was killed.
         hashes.attach(attached(OperationIndex(12)));
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn results_of_operations_that_are_applied_again_replace_the_results_before() {
-        let hashes = ResultHashCache::default();
+        let hashes = ApplyResultHashCache::default();
         hashes.attach(attached(OperationIndex(0)));
         put(&hashes, OperationIndex(0), &["a", "b", "c", "d"]);
         hashes.attach(attached(OperationIndex(1)));
@@ -403,7 +403,7 @@ mod tests {
 
     #[test]
     fn changed_result_is_reported_until_the_first_result_is_back() {
-        let hashes = ResultHashCache::default();
+        let hashes = ApplyResultHashCache::default();
         // Each state machine starts from a snapshot of the first operation.
         for (results, may_differ, expected) in [
             (["b", "c"], false, None),
@@ -414,7 +414,7 @@ mod tests {
             (["b", "c"], false, None),
         ] {
             hashes.restored(OperationIndex(1));
-            hashes.attach(AttachedMachineState {
+            hashes.attach(StateMachineHandshakeInfo {
                 may_differ,
                 ..attached(OperationIndex(1))
             });
@@ -429,16 +429,16 @@ mod tests {
 
     #[test]
     fn results_of_another_state_are_forgotten() {
-        let foreign = AttachedMachineState {
+        let foreign = StateMachineHandshakeInfo {
             is_foreign: true,
             ..attached(OperationIndex(1))
         };
-        let other_cluster = AttachedMachineState {
+        let other_cluster = StateMachineHandshakeInfo {
             cluster: cluster(8),
             ..attached(OperationIndex(1))
         };
         for replaced in [Some(foreign), Some(other_cluster), None] {
-            let hashes = ResultHashCache::default();
+            let hashes = ApplyResultHashCache::default();
             hashes.attach(attached(OperationIndex(0)));
             put(&hashes, OperationIndex(0), &["a"]);
             match replaced {
@@ -447,14 +447,14 @@ mod tests {
             }
             let id = replaced.map_or(cluster(7), |attached| attached.cluster);
             let known = hashes.known(Some(id), OperationIndex(0));
-            assert_eq!(known, KnownResultHashes::default(), "{replaced:?}");
+            assert_eq!(known, ApplyResultHashesResponse::default(), "{replaced:?}");
         }
     }
 
     #[test]
     fn the_last_operations_are_remembered() {
         let max = OPERATIONS_MAX as u64;
-        let mut kept = RecentResultHashes::default();
+        let mut kept = RecentApplyResultHashes::default();
         kept.attach(attached(OperationIndex(0)));
         let mut last = OperationIndex(0);
         for count in [1, max - 1, 1, 77, max, 3 * max, 5] {

@@ -29,7 +29,7 @@ const FIXED_BYTES: usize = 64;
 /// Clones share the same results.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExecutionResultCache {
-    kept: Arc<Mutex<RecentResults>>,
+    kept: Arc<Mutex<RecentExecutionResults>>,
     metrics: ResultCacheMetrics,
 }
 
@@ -46,23 +46,23 @@ raftlog_metrics::declare! {
 
 /// Ascending by index, with gaps for operations without a result.
 #[derive(Debug, Default)]
-struct RecentResults {
+struct RecentExecutionResults {
     results: VecDeque<(OperationIndex, Bytes)>,
     /// Operations after the executed index that are done: at most the window of the scheduler.
-    early: BTreeMap<OperationIndex, EarlyCompletion>,
+    early: BTreeMap<OperationIndex, OutOfOrderExecution>,
     /// The size of `results` and `early`.
     bytes: usize,
 }
 
 /// An operation that is done, although the executed index has not reached it.
 #[derive(Debug)]
-enum EarlyCompletion {
+enum OutOfOrderExecution {
     Executed(Option<Bytes>),
     /// The operation is parked, dropped or skipped. The outcomes say which.
     Settled,
 }
 
-impl EarlyCompletion {
+impl OutOfOrderExecution {
     fn into_result(self) -> Option<Bytes> {
         match self {
             Self::Executed(result) => result,
@@ -71,9 +71,9 @@ impl EarlyCompletion {
     }
 }
 
-impl RecentResults {
+impl RecentExecutionResults {
     /// Subtracts the size of an entry that has left `early` from `bytes`. Returns its result.
-    fn uncount(&mut self, early: Option<EarlyCompletion>) -> Option<Bytes> {
+    fn uncount(&mut self, early: Option<OutOfOrderExecution>) -> Option<Bytes> {
         let result = early?.into_result()?;
         self.bytes -= result.len() + FIXED_BYTES;
         Some(result)
@@ -86,7 +86,7 @@ impl RecentResults {
             if self.bytes + bytes <= AFTER_DROP_BYTES {
                 break;
             }
-            if let EarlyCompletion::Executed(result) = early
+            if let OutOfOrderExecution::Executed(result) = early
                 && let Some(result) = result.take()
             {
                 self.bytes -= result.len() + FIXED_BYTES;
@@ -123,7 +123,7 @@ impl RecentResults {
 }
 
 impl ExecutionResultCache {
-    fn kept(&self) -> MutexGuard<'_, RecentResults> {
+    fn kept(&self) -> MutexGuard<'_, RecentExecutionResults> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -143,7 +143,7 @@ impl ExecutionResultCache {
         self.publish(&kept);
     }
 
-    fn publish(&self, kept: &RecentResults) {
+    fn publish(&self, kept: &RecentExecutionResults) {
         self.metrics
             .bytes
             .set(i64::try_from(kept.bytes).unwrap_or(i64::MAX));
@@ -169,7 +169,7 @@ impl ExecutionResultCache {
                 self.metrics.dropped.inc_by(kept.drop_early(bytes));
             }
             kept.bytes += bytes;
-            let replaced = kept.early.insert(index, EarlyCompletion::Executed(result));
+            let replaced = kept.early.insert(index, OutOfOrderExecution::Executed(result));
             kept.uncount(replaced);
         }
         while let Some(first) = kept
@@ -188,7 +188,7 @@ impl ExecutionResultCache {
     /// The outcome of an operation that is not executed is known, although the executed index may not have reached it.
     pub(crate) fn settle(&self, index: OperationIndex) {
         let mut kept = self.kept();
-        let replaced = kept.early.insert(index, EarlyCompletion::Settled);
+        let replaced = kept.early.insert(index, OutOfOrderExecution::Settled);
         kept.uncount(replaced);
     }
 
@@ -204,7 +204,7 @@ impl ExecutionResultCache {
     /// Responses to the requests in `wanted` for operations that are done, such as all up to `executed`, in messages of a bounded size.
     pub(crate) fn responses(
         &self,
-        wanted: &mut AwaitedResults,
+        wanted: &mut AwaitedExecutionResults,
         executed: OperationIndex,
         outcomes: &ExecutionOutcomes,
     ) -> Vec<Vec<OperationResult>> {
@@ -226,7 +226,7 @@ impl ExecutionResultCache {
         let mut bytes = 0;
         for index in due {
             let (result, skipped) = match kept.early.get(&index) {
-                Some(EarlyCompletion::Executed(result)) => (result.clone(), Some(false)),
+                Some(OutOfOrderExecution::Executed(result)) => (result.clone(), Some(false)),
                 _ => (kept.get(index), outcomes.is_skipped(index.0)),
             };
             let result_bytes = result.as_ref().map_or(0, Bytes::len);
@@ -253,7 +253,7 @@ impl ExecutionResultCache {
 
 /// Results that a node waits for on its stream.
 #[derive(Debug, Default)]
-pub struct AwaitedResults {
+pub struct AwaitedExecutionResults {
     indexes: BTreeSet<OperationIndex>,
     /// The awaited operations that may be done ahead of the executed index, until the next responses are built.
     unchecked: Vec<OperationIndex>,
@@ -261,7 +261,7 @@ pub struct AwaitedResults {
     postponed: BTreeSet<OperationIndex>,
 }
 
-impl AwaitedResults {
+impl AwaitedExecutionResults {
     /// The most results that a stream may wait for. A node that asks for more is at fault.
     pub(super) const MAX: usize = 1 << 16;
 
@@ -277,7 +277,7 @@ impl AwaitedResults {
         self.indexes.extend(indexes);
     }
 
-    /// These results wait for [`AwaitedResults::resume_postponed`].
+    /// These results wait for [`AwaitedExecutionResults::resume_postponed`].
     pub fn postpone(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) {
         self.postponed.extend(indexes);
     }
@@ -349,8 +349,8 @@ mod tests {
     #[test]
     fn an_operation_ahead_of_the_executed_index_is_answered_at_once() {
         let results = ExecutionResultCache::default();
-        let mut wanted = AwaitedResults::default();
-        let responses = |wanted: &mut AwaitedResults, executed| -> Vec<_> {
+        let mut wanted = AwaitedExecutionResults::default();
+        let responses = |wanted: &mut AwaitedExecutionResults, executed| -> Vec<_> {
             let messages = results.responses(wanted, OperationIndex(executed), &ExecutionOutcomes::default());
             let responses = messages.into_iter().flatten();
             responses
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_result_is_due_once_its_operation_is_executed() {
-        let mut wanted = AwaitedResults::default();
+        let mut wanted = AwaitedExecutionResults::default();
         assert!(wanted.add([5, 2, 9].map(OperationIndex)));
         for (executed, expected) in [(1, &[][..]), (4, &[2]), (5, &[5]), (8, &[]), (20, &[9])] {
             let now: Vec<_> = wanted
@@ -394,6 +394,6 @@ mod tests {
                 .collect();
             assert_eq!(now, expected, "{executed}");
         }
-        assert!(!wanted.add((0..=u64::try_from(AwaitedResults::MAX).unwrap()).map(OperationIndex)));
+        assert!(!wanted.add((0..=u64::try_from(AwaitedExecutionResults::MAX).unwrap()).map(OperationIndex)));
     }
 }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Consecutive operations to be executed.
 #[derive(Debug)]
-pub(crate) struct RevocableOperationRun {
+pub(crate) struct RevocableExecutionBatch {
     /// Never empty.
     pub(super) operations: Vec<LogOperation>,
     /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
@@ -22,7 +22,7 @@ pub(crate) struct RevocableOperationRun {
 /// The permission to execute. The executor drops it to release the run or the epoch that it came with, after it has reported the executed
 /// operations.
 ///
-/// An epoch is a period in which the executor `http` or `exec` executes without interruption, as in [`ParkingCore`](crate::ParkingCore). It is not
+/// An epoch is a period in which the executor `http` or `exec` executes without interruption, as in [`ParkedOperationsCore`](crate::ParkedOperationsCore). It is not
 /// the epoch of consumers.
 #[derive(Debug)]
 pub(crate) struct ExecutionPermit {
@@ -36,7 +36,7 @@ impl ExecutionPermit {
     }
 }
 
-impl RevocableOperationRun {
+impl RevocableExecutionBatch {
     /// Cancelled when the run is revoked: the executor begins no further operation of it, and aborts the
     /// current operation where it can.
     pub(super) fn revoked(&self) -> &CancellationToken {
@@ -46,14 +46,14 @@ impl RevocableOperationRun {
 
 /// The driver's record of the runs that the executor holds.
 #[derive(Debug)]
-pub(crate) struct ExecutorRunTracker {
+pub(crate) struct ExecutionPermitTracker {
     revoked: CancellationToken,
-    /// Absent from [`ExecutorRunTracker::revoke`] until the executor has released all runs.
+    /// Absent from [`ExecutionPermitTracker::revoke`] until the executor has released all runs.
     held: Option<mpsc::Sender<Infallible>>,
     runs: mpsc::Receiver<Infallible>,
 }
 
-impl Default for ExecutorRunTracker {
+impl Default for ExecutionPermitTracker {
     fn default() -> Self {
         let (held, runs) = mpsc::channel(1);
         Self {
@@ -64,15 +64,18 @@ impl Default for ExecutorRunTracker {
     }
 }
 
-impl ExecutorRunTracker {
+impl ExecutionPermitTracker {
     /// Hands a run to the executor; `None` while it still holds revoked runs. The core sends no run in that time, so the caller treats
     /// `None` as a fatal error.
-    pub(crate) fn hand_out(&self, run: crate::effect::OperationRun) -> Option<RevocableOperationRun> {
-        let crate::effect::OperationRun {
+    pub(crate) fn hand_out(
+        &self,
+        run: crate::effect::ExecutorOperationBatch,
+    ) -> Option<RevocableExecutionBatch> {
+        let crate::effect::ExecutorOperationBatch {
             operations,
             leader_term,
         } = run;
-        Some(RevocableOperationRun {
+        Some(RevocableExecutionBatch {
             operations,
             leader_term,
             permit: self.permit()?,
@@ -114,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    fn run(index: u64) -> crate::effect::OperationRun {
+    fn run(index: u64) -> crate::effect::ExecutorOperationBatch {
         let operation = LogOperation {
             index: OperationIndex(index),
             term: Term(1),
@@ -123,7 +126,7 @@ mod tests {
             attributes: None,
             is_erased: false,
         };
-        crate::effect::OperationRun {
+        crate::effect::ExecutorOperationBatch {
             operations: vec![operation],
             leader_term: Some(Term(7)),
         }
@@ -131,7 +134,7 @@ mod tests {
 
     #[test]
     fn released_waits_until_every_revoked_run_is_dropped() {
-        let mut held = ExecutorRunTracker::default();
+        let mut held = ExecutionPermitTracker::default();
         let first = held.hand_out(run(1)).unwrap();
         let second = held.hand_out(run(2)).unwrap();
         assert!(!first.revoked().is_cancelled());

@@ -17,13 +17,13 @@ pub(crate) fn execution(operation: &LogOperation) -> Option<Span> {
 }
 
 /// The spans of executors that work on many operations at a time. The other executors make a span for each attempt themselves.
-pub(crate) struct ExecutionSpans {
+pub(crate) struct ExecutionTracingSpans {
     is_on: bool,
     /// Bounded by the operations that the core hands out.
     open: VecDeque<(OperationIndex, Span)>,
 }
 
-impl ExecutionSpans {
+impl ExecutionTracingSpans {
     pub(crate) fn new(kind: ExecutorKind) -> Self {
         Self {
             is_on: raftlog_trace::is_on() && matches!(kind, ExecutorKind::Log | ExecutorKind::StateMachine),

@@ -8,10 +8,12 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::BacklogQueueKey;
-use super::config::BatchCapacity;
-use super::deliveries::{AttemptSequence, AttemptStart, DeliveryPhase, DeliveryRole, ScheduledDelivery};
-use super::{DeliveryScheduler, SchedulerEffect};
+use super::backlog::DeliveryQueueKey;
+use super::config::DeliveryBatchCapacity;
+use super::deliveries::{
+    DeliveryAttemptKind, DeliveryAttemptSequence, DeliveryAttemptStart, DeliveryPhase, ScheduledDelivery,
+};
+use super::{DeliveryScheduler, DeliverySchedulerEffect};
 
 /// Limit for the weight of the parked operations that are loaded at a time.
 const LOAD_BYTES_MAX: usize = 4 << 20;
@@ -22,31 +24,31 @@ const NO_JITTER: f64 = 1.0;
 
 /// The facts about earlier attempts that the choice of the next one depends on.
 #[derive(Debug, Default)]
-pub(super) struct AttemptHistory {
+pub(super) struct DeliveryAttemptHistory {
     /// The sequence number of the last operation that was attempted.
-    last: AttemptSequence,
+    last: DeliveryAttemptSequence,
     /// The highest sequence number that has succeeded; 0 if none has. A late success of an earlier attempt does not change it.
-    pub(super) succeeded: AttemptSequence,
+    pub(super) succeeded: DeliveryAttemptSequence,
     /// The last attempt was of a suspect or a parked operation, so a fresh operation, which has not failed, comes next. Otherwise, several
     /// that time out would starve the fresh ones, because one of them would always be due.
     is_fresh_next: bool,
     /// Before this time, parked operations are retried only if no other operation waits.
     pub(super) parked_retries_from: MonotonicTime,
     /// The load in progress, which takes a slot.
-    load: Option<ParkedQueueLoad>,
+    load: Option<PendingParkedQueueRead>,
 }
 
 /// A held queue whose first operations are being loaded.
 #[derive(Debug)]
-struct ParkedQueueLoad {
-    key: BacklogQueueKey,
+struct PendingParkedQueueRead {
+    key: DeliveryQueueKey,
     first: OperationIndex,
-    role: DeliveryRole,
+    role: DeliveryAttemptKind,
 }
 
-impl AttemptHistory {
-    pub(super) fn next(&self) -> AttemptSequence {
-        AttemptSequence(self.last.0 + 1)
+impl DeliveryAttemptHistory {
+    pub(super) fn next(&self) -> DeliveryAttemptSequence {
+        DeliveryAttemptSequence(self.last.0 + 1)
     }
 
     /// Notes that the retry of a parked operation has failed after this long. Further retries pause, so that they keep to their share.
@@ -93,7 +95,7 @@ impl DeliveryScheduler {
                 && !is_loading
             {
                 self.history.is_fresh_next = true;
-                self.load(now, first, DeliveryRole::ParkedRetry);
+                self.load(now, first, DeliveryAttemptKind::ParkedRetry);
                 return true;
             }
         }
@@ -106,24 +108,24 @@ impl DeliveryScheduler {
             let subjects = self.backlog.ready_queues().div_ceil(free);
             let claims = self
                 .backlog
-                .claim_ready(self.capacity(DeliveryRole::Ordinary), subjects);
-            self.attempt(now, ScheduledDelivery::new(claims, DeliveryRole::Ordinary));
+                .claim_ready(self.capacity(DeliveryAttemptKind::Ordinary), subjects);
+            self.attempt(now, ScheduledDelivery::new(claims, DeliveryAttemptKind::Ordinary));
         } else {
-            self.load(now, first, DeliveryRole::Ordinary);
+            self.load(now, first, DeliveryAttemptKind::Ordinary);
         }
         true
     }
 
     /// The maximum number of operations in an attempt. Only ordinary deliveries are batches.
-    fn batch(&self, role: DeliveryRole) -> usize {
+    fn batch(&self, role: DeliveryAttemptKind) -> usize {
         self.config
             .batch
-            .filter(|_| role == DeliveryRole::Ordinary)
+            .filter(|_| role == DeliveryAttemptKind::Ordinary)
             .unwrap_or(1)
     }
 
-    fn capacity(&self, role: DeliveryRole) -> BatchCapacity {
-        BatchCapacity::new(self.batch(role), self.batch_limit)
+    fn capacity(&self, role: DeliveryAttemptKind) -> DeliveryBatchCapacity {
+        DeliveryBatchCapacity::new(self.batch(role), self.batch_limit)
     }
 
     fn attempt(&mut self, now: MonotonicTime, mut delivery: ScheduledDelivery) {
@@ -136,7 +138,7 @@ impl DeliveryScheduler {
             return self.requeue(delivery);
         }
         let operations: Vec<_> = operations.cloned().collect();
-        delivery.last = AttemptStart {
+        delivery.last = DeliveryAttemptStart {
             sequence: self.history.next(),
             time: now,
             succeeded: self.history.succeeded,
@@ -147,14 +149,14 @@ impl DeliveryScheduler {
         delivery.awaits_success = false;
         let failed = match (&delivery.failing, delivery.role) {
             (Some(failing), _) => Some(failing.last.attempts),
-            (None, DeliveryRole::ParkedRetry) => {
+            (None, DeliveryAttemptKind::ParkedRetry) => {
                 let hold = self.backlog.hold_of(operations[0].index);
                 hold.map(|(_, hold)| hold.status.attempts)
             }
             (None, _) => None,
         };
         let id = self.deliveries.insert(delivery);
-        self.effects.push(SchedulerEffect::Attempt {
+        self.effects.push(DeliverySchedulerEffect::Attempt {
             id,
             operations,
             number: failed.unwrap_or(0) + 1,
@@ -169,18 +171,18 @@ impl DeliveryScheduler {
     }
 
     /// Requests the first operations of a held queue, because the data of parked operations are only in the store.
-    fn load(&mut self, now: MonotonicTime, first: OperationIndex, role: DeliveryRole) {
+    fn load(&mut self, now: MonotonicTime, first: OperationIndex, role: DeliveryAttemptKind) {
         let (key, parked) = self.backlog.reserve(first, self.batch(role), LOAD_BYTES_MAX);
-        self.history.load = Some(ParkedQueueLoad { key, first, role });
+        self.history.load = Some(PendingParkedQueueRead { key, first, role });
         if parked.is_empty() {
             self.loaded(now, &[]);
         } else {
-            self.effects.push(SchedulerEffect::Load(parked));
+            self.effects.push(DeliverySchedulerEffect::Load(parked));
         }
     }
 
     pub(super) fn loaded(&mut self, now: MonotonicTime, operations: &[LogOperation]) {
-        let Some(ParkedQueueLoad { key, first, role }) = self.history.load.take() else {
+        let Some(PendingParkedQueueRead { key, first, role }) = self.history.load.take() else {
             return;
         };
         if self.backlog.contains(first) {

@@ -13,12 +13,12 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::config::{BatchCapacity, SchedulerConfig};
-use super::parking::{ParkedEntry, ParkedState, ParkedStatus, SchedulerParkingChange};
+use super::config::{DeliveryBatchCapacity, DeliverySchedulerConfig};
+use super::parking::{ParkedOperationMetadata, ParkedRetryStatus, ParkedState, SchedulerParkingChange};
 
 /// Identifies a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum BacklogQueueKey {
+pub(super) enum DeliveryQueueKey {
     /// Empty for operations without a subject.
     Subject(Arc<str>),
     /// A held operation without a subject.
@@ -27,15 +27,15 @@ pub(super) enum BacklogQueueKey {
 
 /// A claimed operation. It has to be [released](SchedulerBacklog::release), even if it has left the backlog meanwhile.
 #[derive(Debug)]
-pub(super) struct ClaimedOperation {
-    pub(super) key: BacklogQueueKey,
+pub(super) struct ClaimedBacklogOperation {
+    pub(super) key: DeliveryQueueKey,
     pub(super) operation: LogOperation,
 }
 
 /// The state of the first operation of a held queue.
 #[derive(Debug, Clone, Default)]
-pub(super) struct HeldQueueState {
-    pub(super) status: ParkedStatus,
+pub(super) struct ParkedQueueHeadState {
+    pub(super) status: ParkedRetryStatus,
     /// The attempts that count towards their limit.
     pub(super) counted: u64,
     /// The time of the next attempt, in the state `Retrying`.
@@ -43,25 +43,25 @@ pub(super) struct HeldQueueState {
 }
 
 #[derive(Debug)]
-struct BacklogEntry {
-    key: BacklogQueueKey,
+struct DeliveryBacklogEntry {
+    key: DeliveryQueueKey,
     weight: usize,
     /// Absent once the operation is parked: the store has it then.
     operation: Option<Box<LogOperation>>,
 }
 
 #[derive(Debug, Default)]
-struct BacklogQueue {
+struct SubjectDeliveryQueue {
     /// Ascending. Empty only while there are claims or pauses.
     indexes: VecDeque<OperationIndex>,
     /// The number of claims that are not released yet. A reservation counts as one claim.
     claims: usize,
     pauses: usize,
-    hold: Option<Box<HeldQueueState>>,
-    listed: Option<QueueWaitListEntry>,
+    hold: Option<Box<ParkedQueueHeadState>>,
+    listed: Option<DeliveryWaitListEntry>,
 }
 
-impl BacklogQueue {
+impl SubjectDeliveryQueue {
     fn is_free(&self) -> bool {
         self.claims == 0 && self.pauses == 0
     }
@@ -69,33 +69,33 @@ impl BacklogQueue {
 
 /// The list in which a free queue waits for a delivery, with its first operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum QueueWaitListEntry {
+enum DeliveryWaitListEntry {
     Ready(OperationIndex),
     Released(OperationIndex),
     Retry(MonotonicTime, OperationIndex),
 }
 
 #[derive(Debug, Default)]
-struct QueueWaitLists {
+struct DeliveryWaitLists {
     /// Queues that are not held.
     ready: BTreeSet<OperationIndex>,
-    /// Held queues in the state `ReadIndexWait`: a command has asked for a retry, or the previous first operation has left the queue. The name
+    /// Held queues in the state `ReadIndexWaitPhase`: a command has asked for a retry, or the previous first operation has left the queue. The name
     /// has nothing to do with the release of a claim.
     released: BTreeSet<OperationIndex>,
     /// Held queues in the state `Retrying`.
     retries: BTreeSet<(MonotonicTime, OperationIndex)>,
 }
 
-impl QueueWaitLists {
-    fn relist(&mut self, queue: &mut BacklogQueue) {
+impl DeliveryWaitLists {
+    fn relist(&mut self, queue: &mut SubjectDeliveryQueue) {
         let is_free = queue.is_free();
         plant!(SubjectTwiceAtATime, let is_free = is_free || (queue.hold.is_none() && queue.pauses == 0));
         let first = queue.indexes.front().filter(|_| is_free);
         let listing = first.and_then(|&first| match &queue.hold {
-            None => Some(QueueWaitListEntry::Ready(first)),
+            None => Some(DeliveryWaitListEntry::Ready(first)),
             Some(hold) => match hold.status.state {
-                ParkedState::Waiting => Some(QueueWaitListEntry::Released(first)),
-                ParkedState::Retrying => Some(QueueWaitListEntry::Retry(hold.due, first)),
+                ParkedState::Waiting => Some(DeliveryWaitListEntry::Released(first)),
+                ParkedState::Retrying => Some(DeliveryWaitListEntry::Retry(hold.due, first)),
                 ParkedState::GivenUp => None,
             },
         });
@@ -103,15 +103,15 @@ impl QueueWaitLists {
             return;
         }
         match std::mem::replace(&mut queue.listed, listing) {
-            Some(QueueWaitListEntry::Ready(first)) => self.ready.remove(&first),
-            Some(QueueWaitListEntry::Released(first)) => self.released.remove(&first),
-            Some(QueueWaitListEntry::Retry(due, first)) => self.retries.remove(&(due, first)),
+            Some(DeliveryWaitListEntry::Ready(first)) => self.ready.remove(&first),
+            Some(DeliveryWaitListEntry::Released(first)) => self.released.remove(&first),
+            Some(DeliveryWaitListEntry::Retry(due, first)) => self.retries.remove(&(due, first)),
             None => false,
         };
         match listing {
-            Some(QueueWaitListEntry::Ready(first)) => self.ready.insert(first),
-            Some(QueueWaitListEntry::Released(first)) => self.released.insert(first),
-            Some(QueueWaitListEntry::Retry(due, first)) => self.retries.insert((due, first)),
+            Some(DeliveryWaitListEntry::Ready(first)) => self.ready.insert(first),
+            Some(DeliveryWaitListEntry::Released(first)) => self.released.insert(first),
+            Some(DeliveryWaitListEntry::Retry(due, first)) => self.retries.insert((due, first)),
             None => false,
         };
     }
@@ -119,10 +119,10 @@ impl QueueWaitLists {
 
 #[derive(Debug, Default)]
 pub(super) struct SchedulerBacklog {
-    entries: BTreeMap<OperationIndex, BacklogEntry>,
+    entries: BTreeMap<OperationIndex, DeliveryBacklogEntry>,
     /// Never iterated, so that runs are reproducible.
-    queues: HashMap<BacklogQueueKey, BacklogQueue>,
-    lists: QueueWaitLists,
+    queues: HashMap<DeliveryQueueKey, SubjectDeliveryQueue>,
+    lists: DeliveryWaitLists,
     /// The operations of held queues that are not parked yet.
     to_park: BTreeSet<OperationIndex>,
     parked: usize,
@@ -135,11 +135,11 @@ pub(super) struct SchedulerBacklog {
 
 impl SchedulerBacklog {
     /// Begins with these parked operations, in ascending order.
-    pub(super) fn new(parked: Vec<ParkedEntry>) -> Self {
+    pub(super) fn new(parked: Vec<ParkedOperationMetadata>) -> Self {
         let mut backlog = Self::default();
         for entry in parked {
             let key = match entry.subject.as_str() {
-                "" => BacklogQueueKey::Alone(entry.index),
+                "" => DeliveryQueueKey::Alone(entry.index),
                 subject => {
                     let key = backlog.key(subject);
                     plant!(ParkedOvertaken, let key = backlog.key(&format!("{subject}?")));
@@ -151,14 +151,14 @@ impl SchedulerBacklog {
             let queue = backlog.queues.entry(key.clone()).or_default();
             queue.indexes.push_back(entry.index);
             queue.hold.get_or_insert_with(|| {
-                Box::new(HeldQueueState {
+                Box::new(ParkedQueueHeadState {
                     counted: entry.status.attempts,
                     status: entry.status,
                     due: MonotonicTime::default(),
                 })
             });
             backlog.lists.relist(queue);
-            let parked = BacklogEntry {
+            let parked = DeliveryBacklogEntry {
                 key,
                 weight: entry.weight,
                 operation: None,
@@ -169,8 +169,8 @@ impl SchedulerBacklog {
     }
 
     /// The key of a subject. If the subject has a queue, the key shares the text of that queue's key.
-    fn key(&self, subject: &str) -> BacklogQueueKey {
-        let key = BacklogQueueKey::Subject(subject.into());
+    fn key(&self, subject: &str) -> DeliveryQueueKey {
+        let key = DeliveryQueueKey::Subject(subject.into());
         self.queues
             .get_key_value(&key)
             .map_or(key, |(known, _)| known.clone())
@@ -190,7 +190,7 @@ impl SchedulerBacklog {
             self.to_park.insert(index);
         }
         self.lists.relist(queue);
-        let entry = BacklogEntry {
+        let entry = DeliveryBacklogEntry {
             key,
             weight: operation.weight(),
             operation: Some(Box::new(operation)),
@@ -235,7 +235,7 @@ impl SchedulerBacklog {
         entry.operation
     }
 
-    fn update(&mut self, key: &BacklogQueueKey, change: impl FnOnce(&mut BacklogQueue)) {
+    fn update(&mut self, key: &DeliveryQueueKey, change: impl FnOnce(&mut SubjectDeliveryQueue)) {
         let queue = self
             .queues
             .get_mut(key)
@@ -248,19 +248,19 @@ impl SchedulerBacklog {
         }
     }
 
-    pub(super) fn release(&mut self, key: &BacklogQueueKey) {
+    pub(super) fn release(&mut self, key: &DeliveryQueueKey) {
         self.update(key, |queue| queue.claims -= 1);
     }
 
     /// Pauses the queue with this operation, also for operations that join it later, until it is [unpaused](SchedulerBacklog::unpause).
-    pub(super) fn pause(&mut self, index: OperationIndex) -> BacklogQueueKey {
+    pub(super) fn pause(&mut self, index: OperationIndex) -> DeliveryQueueKey {
         let key = self.entries[&index].key.clone();
         self.update(&key, |queue| queue.pauses += 1);
         self.pauses += 1;
         key
     }
 
-    pub(super) fn unpause(&mut self, key: &BacklogQueueKey) {
+    pub(super) fn unpause(&mut self, key: &DeliveryQueueKey) {
         self.update(key, |queue| queue.pauses -= 1);
         self.pauses -= 1;
     }
@@ -274,9 +274,9 @@ impl SchedulerBacklog {
     /// Claims the oldest operations of queues that are ready, and of at most `queues_max` of them, in log order.
     pub(super) fn claim_ready(
         &mut self,
-        mut capacity: BatchCapacity,
+        mut capacity: DeliveryBatchCapacity,
         mut queues_max: usize,
-    ) -> Vec<ClaimedOperation> {
+    ) -> Vec<ClaimedBacklogOperation> {
         let mut claims = Vec::new();
         // The next operation of each queue that is in the batch.
         let mut later: BinaryHeap<Reverse<OperationIndex>> = BinaryHeap::new();
@@ -305,7 +305,7 @@ impl SchedulerBacklog {
             if !capacity.is_full() {
                 later.extend(queue.indexes.get(queue.claims).copied().map(Reverse));
             }
-            claims.push(ClaimedOperation {
+            claims.push(ClaimedBacklogOperation {
                 key: entry.key.clone(),
                 operation: operation.clone(),
             });
@@ -320,7 +320,7 @@ impl SchedulerBacklog {
         first: OperationIndex,
         count: usize,
         bytes_max: usize,
-    ) -> (BacklogQueueKey, Vec<OperationIndex>) {
+    ) -> (DeliveryQueueKey, Vec<OperationIndex>) {
         let key = self.entries[&first].key.clone();
         self.update(&key, |queue| queue.claims += 1);
         let mut parked = Vec::new();
@@ -339,10 +339,10 @@ impl SchedulerBacklog {
     /// Claims the first operations of a reserved queue, as far as their data are known. `loaded` is ascending.
     pub(super) fn claim_reserved(
         &mut self,
-        key: &BacklogQueueKey,
+        key: &DeliveryQueueKey,
         loaded: &[LogOperation],
-        mut capacity: BatchCapacity,
-    ) -> Vec<ClaimedOperation> {
+        mut capacity: DeliveryBatchCapacity,
+    ) -> Vec<ClaimedBacklogOperation> {
         let data = |index: &OperationIndex| {
             self.entries[index].operation.as_deref().or_else(|| {
                 let found = loaded.binary_search_by_key(index, |operation| operation.index);
@@ -352,7 +352,7 @@ impl SchedulerBacklog {
         let operations = self.queues[key].indexes.iter().map_while(data);
         let claims: Vec<_> = operations
             .take_while(|operation| capacity.take(operation))
-            .map(|operation| ClaimedOperation {
+            .map(|operation| ClaimedBacklogOperation {
                 key: key.clone(),
                 operation: operation.clone(),
             })
@@ -365,7 +365,7 @@ impl SchedulerBacklog {
     pub(super) fn hold(
         &mut self,
         first: OperationIndex,
-        hold: HeldQueueState,
+        hold: ParkedQueueHeadState,
         changes: &mut Vec<SchedulerParkingChange>,
     ) {
         let entry = self
@@ -378,8 +378,8 @@ impl SchedulerBacklog {
                 status: hold.status.clone(),
             });
         }
-        if matches!(&entry.key, BacklogQueueKey::Subject(subject) if subject.is_empty()) {
-            let shared = std::mem::replace(&mut entry.key, BacklogQueueKey::Alone(first));
+        if matches!(&entry.key, DeliveryQueueKey::Subject(subject) if subject.is_empty()) {
+            let shared = std::mem::replace(&mut entry.key, DeliveryQueueKey::Alone(first));
             self.update(&shared, |queue| {
                 assert_eq!(
                     queue.indexes.pop_front(),
@@ -388,7 +388,7 @@ impl SchedulerBacklog {
                 );
             });
             self.queues
-                .entry(BacklogQueueKey::Alone(first))
+                .entry(DeliveryQueueKey::Alone(first))
                 .or_default()
                 .indexes
                 .push_back(first);
@@ -410,7 +410,7 @@ impl SchedulerBacklog {
     pub(super) fn park_more(
         &mut self,
         end: OperationIndex,
-        config: &SchedulerConfig,
+        config: &DeliverySchedulerConfig,
         changes: &mut Vec<SchedulerParkingChange>,
     ) {
         while let Some(&index) = self.to_park.first().filter(|first| **first <= end) {
@@ -463,26 +463,26 @@ impl SchedulerBacklog {
         self.entries.get(&index)?.operation.as_deref()
     }
 
-    pub(super) fn is_in(&self, index: OperationIndex, key: &BacklogQueueKey) -> bool {
+    pub(super) fn is_in(&self, index: OperationIndex, key: &DeliveryQueueKey) -> bool {
         self.entries.get(&index).is_some_and(|entry| entry.key == *key)
     }
 
     /// The first operation and the hold of the queue with this operation, if that queue is held.
-    pub(super) fn hold_of(&self, index: OperationIndex) -> Option<(OperationIndex, &HeldQueueState)> {
+    pub(super) fn hold_of(&self, index: OperationIndex) -> Option<(OperationIndex, &ParkedQueueHeadState)> {
         let queue = &self.queues[&self.entries.get(&index)?.key];
         Some((*queue.indexes.front()?, queue.hold.as_deref()?))
     }
 
     pub(super) fn has_subject(&self, subject: &str) -> bool {
         self.queues
-            .contains_key(&BacklogQueueKey::Subject(subject.into()))
+            .contains_key(&DeliveryQueueKey::Subject(subject.into()))
     }
 
     /// The operations of held queues, in log order: of all, or of those with this subject. It visits the whole backlog.
     pub(super) fn held(&self, subject: Option<&str>) -> Vec<OperationIndex> {
-        let is_selected = |key: &BacklogQueueKey| match key {
-            BacklogQueueKey::Subject(own) => subject.is_none_or(|subject| subject == &**own),
-            BacklogQueueKey::Alone(_) => subject.is_none_or(str::is_empty),
+        let is_selected = |key: &DeliveryQueueKey| match key {
+            DeliveryQueueKey::Subject(own) => subject.is_none_or(|subject| subject == &**own),
+            DeliveryQueueKey::Alone(_) => subject.is_none_or(str::is_empty),
         };
         let entries = self.entries.iter();
         entries

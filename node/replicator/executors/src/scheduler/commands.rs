@@ -5,29 +5,29 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::{BacklogQueueKey, HeldQueueState};
+use super::backlog::{DeliveryQueueKey, ParkedQueueHeadState};
 use super::deliveries::DeliveryPhase;
 use super::{
-    DeliveryScheduler, ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, OperationFailure,
-    ParkedOperationSelection, ParkedState, ParkedStatus, SchedulerEffect, SchedulerNotice,
-    SchedulerParkingChange,
+    DeliveryScheduler, DeliverySchedulerEffect, DeliverySchedulerNotice, ExecutorAdminCommand,
+    ExecutorCommandId, ExecutorCommandRejection, OperationDeliveryFailure, ParkedOperationSelection,
+    ParkedRetryStatus, ParkedState, SchedulerParkingChange,
 };
 
 /// A dead letter that is not on disk yet.
 #[derive(Debug)]
 pub(super) struct PendingDeadLetter {
     operation: LogOperation,
-    failure: OperationFailure,
+    failure: OperationDeliveryFailure,
     /// The command that gets its response once the dead letter is written.
     command: Option<ExecutorCommandId>,
     /// Present while execution has stopped because the letter could not be written.
-    pub(super) unrecorded: Option<OperationFailure>,
+    pub(super) unrecorded: Option<OperationDeliveryFailure>,
 }
 
 impl PendingDeadLetter {
-    fn record(&mut self) -> SchedulerEffect {
+    fn record(&mut self) -> DeliverySchedulerEffect {
         self.unrecorded = None;
-        SchedulerEffect::RecordDeadLetter {
+        DeliverySchedulerEffect::RecordDeadLetter {
             operation: self.operation.clone(),
             failure: self.failure.clone(),
         }
@@ -36,14 +36,14 @@ impl PendingDeadLetter {
 
 /// The effects of a command that wait until the command is durable.
 #[derive(Debug, Default)]
-pub(super) struct UnconfirmedCommand {
+pub(super) struct UnpersistedAdminCommand {
     /// The queues that it has paused, once for each operation that it has changed.
-    queues: Vec<BacklogQueueKey>,
+    queues: Vec<DeliveryQueueKey>,
     /// The operations that it has skipped. All subjects wait for these, since by default they share one order.
-    skipped: Vec<OperationFailure>,
+    skipped: Vec<OperationDeliveryFailure>,
 }
 
-impl UnconfirmedCommand {
+impl UnpersistedAdminCommand {
     pub(super) fn skips(&self) -> bool {
         !self.skipped.is_empty()
     }
@@ -73,15 +73,15 @@ impl DeliveryScheduler {
     }
 
     pub(super) fn confirmed(&mut self, id: ExecutorCommandId) {
-        let UnconfirmedCommand { queues, skipped } = self.unconfirmed.remove(&id).unwrap_or_default();
+        let UnpersistedAdminCommand { queues, skipped } = self.unconfirmed.remove(&id).unwrap_or_default();
         for key in &queues {
             self.backlog.unpause(key);
         }
         self.effects.extend(
             skipped
                 .into_iter()
-                .map(SchedulerNotice::Skipped)
-                .map(SchedulerEffect::Notice),
+                .map(DeliverySchedulerNotice::Skipped)
+                .map(DeliverySchedulerEffect::Notice),
         );
     }
 
@@ -119,13 +119,13 @@ impl DeliveryScheduler {
             if let Some((first, hold)) = self.backlog.hold_of(index)
                 && hold.status.state != ParkedState::Waiting
             {
-                let status = ParkedStatus {
+                let status = ParkedRetryStatus {
                     state: ParkedState::Waiting,
                     ..hold.status.clone()
                 };
-                let hold = HeldQueueState {
+                let hold = ParkedQueueHeadState {
                     status,
-                    ..HeldQueueState::default()
+                    ..ParkedQueueHeadState::default()
                 };
                 self.backlog.hold(first, hold, &mut self.report.changes);
                 self.pause(id, first);
@@ -201,7 +201,7 @@ impl DeliveryScheduler {
     }
 
     /// Ends the failing delivery that begins with this operation. An attempt that runs is left to its end.
-    fn take_failure(&mut self, index: OperationIndex) -> Option<OperationFailure> {
+    fn take_failure(&mut self, index: OperationIndex) -> Option<OperationDeliveryFailure> {
         let begins_with_it = |id: &_| self.deliveries.get(*id).claims[0].operation.index == index;
         let id = self.deliveries.failing().map(|(_, id)| id).find(begins_with_it)?;
         let delivery = self.deliveries.get(id);
@@ -214,9 +214,9 @@ impl DeliveryScheduler {
     }
 
     /// The failure of an operation that waits for room to be parked.
-    fn failure_without_room(&self, index: OperationIndex) -> Option<OperationFailure> {
+    fn failure_without_room(&self, index: OperationIndex) -> Option<OperationDeliveryFailure> {
         let (_, hold) = self.backlog.hold_of(index).filter(|(first, _)| *first == index)?;
-        Some(OperationFailure {
+        Some(OperationDeliveryFailure {
             index,
             term: self.backlog.operation(index)?.term,
             attempts: hold.status.attempts,
@@ -225,7 +225,7 @@ impl DeliveryScheduler {
     }
 
     /// Replaces an operation that is not parked by a dead letter.
-    pub(super) fn skip(&mut self, failure: OperationFailure, command: Option<ExecutorCommandId>) {
+    pub(super) fn skip(&mut self, failure: OperationDeliveryFailure, command: Option<ExecutorCommandId>) {
         let index = failure.index;
         let mut letter = PendingDeadLetter {
             operation: *self.backlog.remove(index).expect("the operation is not parked"),
@@ -243,34 +243,37 @@ impl DeliveryScheduler {
             .remove(&index)
             .expect("the letter was to be written");
         let command = letter.command.take();
-        let error = match result {
-            Ok(()) => {
-                self.report.changes.push(SchedulerParkingChange::Skipped(index));
-                match command {
-                    Some(id) => self
-                        .unconfirmed
-                        .entry(id)
-                        .or_default()
-                        .skipped
-                        .push(letter.failure),
-                    None => self
-                        .effects
-                        .push(SchedulerEffect::Notice(SchedulerNotice::Skipped(letter.failure))),
+        let error =
+            match result {
+                Ok(()) => {
+                    self.report.changes.push(SchedulerParkingChange::Skipped(index));
+                    match command {
+                        Some(id) => self
+                            .unconfirmed
+                            .entry(id)
+                            .or_default()
+                            .skipped
+                            .push(letter.failure),
+                        None => self.effects.push(DeliverySchedulerEffect::Notice(
+                            DeliverySchedulerNotice::Skipped(letter.failure),
+                        )),
+                    }
+                    String::new()
                 }
-                String::new()
-            }
-            Err(error) => {
-                let mut failure = letter.failure.clone();
-                failure
-                    .failed
-                    .append(&format!("; and it cannot be recorded as a dead letter: {error}"));
-                letter.unrecorded = Some(failure.clone());
-                self.dead_letters.insert(index, letter);
-                self.effects
-                    .push(SchedulerEffect::Notice(SchedulerNotice::Stopped(failure)));
-                error.to_string()
-            }
-        };
+                Err(error) => {
+                    let mut failure = letter.failure.clone();
+                    failure
+                        .failed
+                        .append(&format!("; and it cannot be recorded as a dead letter: {error}"));
+                    letter.unrecorded = Some(failure.clone());
+                    self.dead_letters.insert(index, letter);
+                    self.effects
+                        .push(DeliverySchedulerEffect::Notice(DeliverySchedulerNotice::Stopped(
+                            failure,
+                        )));
+                    error.to_string()
+                }
+            };
         if let Some(id) = command.filter(|id| !self.awaits_dead_letter(*id)) {
             // If the command has skipped any operation, it succeeds. Only a command that succeeds is confirmed later.
             let skipped = self.unconfirmed.get(&id).map(|it| it.skipped.len() as u64);

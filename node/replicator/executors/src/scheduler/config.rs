@@ -7,7 +7,7 @@ use super::policy::{ExecutorRetryPolicy, OnFailure};
 
 /// Settings of a [`DeliveryScheduler`](super::DeliveryScheduler).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SchedulerConfig {
+pub struct DeliverySchedulerConfig {
     /// Retries, and when they end.
     pub policy: ExecutorRetryPolicy,
     /// Attempts at a time; at least 1.
@@ -26,7 +26,7 @@ pub struct SchedulerConfig {
     pub window_bytes: usize,
 }
 
-impl SchedulerConfig {
+impl DeliverySchedulerConfig {
     /// The defaults: one operation at a time.
     pub fn new(policy: ExecutorRetryPolicy) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl SchedulerConfig {
 
 /// The size limit of a batch, which depends on its encoding.
 #[derive(Debug, Clone, Copy)]
-pub struct BatchLimit {
+pub struct DeliveryBatchByteLimit {
     /// An upper bound for the size of an operation in a batch.
     pub bytes: fn(&LogOperation) -> usize,
     /// Limit for their sum, in a batch of several operations.
@@ -63,15 +63,15 @@ pub struct BatchLimit {
 
 /// Counts the operations of a batch.
 #[derive(Debug)]
-pub(super) struct BatchCapacity {
-    limit: BatchLimit,
+pub(super) struct DeliveryBatchCapacity {
+    limit: DeliveryBatchByteLimit,
     operations_max: usize,
     operations: usize,
     bytes: usize,
 }
 
-impl BatchCapacity {
-    pub(super) fn new(operations_max: usize, limit: BatchLimit) -> Self {
+impl DeliveryBatchCapacity {
+    pub(super) fn new(operations_max: usize, limit: DeliveryBatchByteLimit) -> Self {
         Self {
             limit,
             operations_max,

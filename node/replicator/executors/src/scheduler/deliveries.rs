@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_time::MonotonicTime;
 
-use super::backlog::ClaimedOperation;
-use super::messages::{AttemptId, OperationFailure};
+use super::backlog::ClaimedBacklogOperation;
+use super::messages::{DeliveryAttemptId, OperationDeliveryFailure};
 
 /// Numbers the operations of all attempts in the order in which the attempts begin. It tells which of two attempts came later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct AttemptSequence(pub(super) u64);
+pub(super) struct DeliveryAttemptSequence(pub(super) u64);
 
 /// The beginning of an attempt.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct AttemptStart {
+pub(super) struct DeliveryAttemptStart {
     /// The sequence number of its first operation.
-    pub(super) sequence: AttemptSequence,
+    pub(super) sequence: DeliveryAttemptSequence,
     pub(super) time: MonotonicTime,
     /// The highest sequence number that had succeeded by then; 0 if none had.
-    pub(super) succeeded: AttemptSequence,
+    pub(super) succeeded: DeliveryAttemptSequence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DeliveryRole {
+pub(super) enum DeliveryAttemptKind {
     /// The delivery takes one of the `parallel` slots, also between its attempts, so that a failing endpoint gets no further operations.
     Ordinary,
     /// The delivery is parked if it fails while other subjects succeed. It takes no slot, so that they can be attempted.
@@ -43,11 +43,11 @@ pub(super) enum DeliveryPhase {
 /// The failed attempts of a delivery.
 #[derive(Debug)]
 pub(super) struct DeliveryRetryState {
-    pub(super) last: OperationFailure,
+    pub(super) last: OperationDeliveryFailure,
     /// The attempts that count towards the limits.
     pub(super) counted: u64,
     /// The next sequence number at the time of the last failure. An attempt with this number or a higher number began after that failure.
-    pub(super) next_sequence: AttemptSequence,
+    pub(super) next_sequence: DeliveryAttemptSequence,
     /// The earliest time for the next attempt that the endpoint accepts.
     pub(super) not_before: MonotonicTime,
 }
@@ -55,24 +55,24 @@ pub(super) struct DeliveryRetryState {
 #[derive(Debug)]
 pub(super) struct ScheduledDelivery {
     /// The operations of the next attempt, in log order. Never empty.
-    pub(super) claims: Vec<ClaimedOperation>,
+    pub(super) claims: Vec<ClaimedBacklogOperation>,
     /// The second halves of a halved batch. The last is next.
-    pub(super) halves: Vec<Vec<ClaimedOperation>>,
+    pub(super) halves: Vec<Vec<ClaimedBacklogOperation>>,
     /// The batch that this is a part of has failed too often: parts are halved at their first failure.
     pub(super) is_halving: bool,
-    pub(super) role: DeliveryRole,
+    pub(super) role: DeliveryAttemptKind,
     pub(super) phase: DeliveryPhase,
     /// The beginning of the first attempt; absent before it.
-    pub(super) first: Option<AttemptStart>,
+    pub(super) first: Option<DeliveryAttemptStart>,
     /// The beginning of the last attempt.
-    pub(super) last: AttemptStart,
+    pub(super) last: DeliveryAttemptStart,
     pub(super) failing: Option<DeliveryRetryState>,
     /// A suspect that is tried again early when a later attempt of another subject succeeds.
     pub(super) awaits_success: bool,
 }
 
 impl ScheduledDelivery {
-    pub(super) fn new(claims: Vec<ClaimedOperation>, role: DeliveryRole) -> Self {
+    pub(super) fn new(claims: Vec<ClaimedBacklogOperation>, role: DeliveryAttemptKind) -> Self {
         assert!(!claims.is_empty(), "a delivery has operations");
         Self {
             claims,
@@ -81,13 +81,13 @@ impl ScheduledDelivery {
             role,
             phase: DeliveryPhase::Due(MonotonicTime::default()),
             first: None,
-            last: AttemptStart::default(),
+            last: DeliveryAttemptStart::default(),
             failing: None,
             awaits_success: false,
         }
     }
 
-    pub(super) fn first_sequence(&self) -> AttemptSequence {
+    pub(super) fn first_sequence(&self) -> DeliveryAttemptSequence {
         self.first.unwrap_or(self.last).sequence
     }
 }
@@ -95,15 +95,15 @@ impl ScheduledDelivery {
 /// All deliveries, with the orders in which they are looked up. A delivery is taken out to be changed, and gets a new ID when it returns.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryTable {
-    all: BTreeMap<AttemptId, ScheduledDelivery>,
+    all: BTreeMap<DeliveryAttemptId, ScheduledDelivery>,
     last_id: u64,
-    due: BTreeSet<(MonotonicTime, AttemptId)>,
-    due_suspects: BTreeSet<(MonotonicTime, AttemptId)>,
-    stopped: BTreeSet<(AttemptSequence, AttemptId)>,
+    due: BTreeSet<(MonotonicTime, DeliveryAttemptId)>,
+    due_suspects: BTreeSet<(MonotonicTime, DeliveryAttemptId)>,
+    stopped: BTreeSet<(DeliveryAttemptSequence, DeliveryAttemptId)>,
     /// By the sequence number of their first attempt.
-    failing: BTreeSet<(AttemptSequence, AttemptId)>,
+    failing: BTreeSet<(DeliveryAttemptSequence, DeliveryAttemptId)>,
     /// By the first sequence number whose success they wait for.
-    awaiting_success: BTreeSet<(AttemptSequence, AttemptId)>,
+    awaiting_success: BTreeSet<(DeliveryAttemptSequence, DeliveryAttemptId)>,
     running: usize,
     suspects: usize,
     parked_retries: usize,
@@ -111,39 +111,44 @@ pub(super) struct DeliveryTable {
 
 /// Whether a delivery enters the lists and counts of [`DeliveryTable`], or leaves them.
 #[derive(Clone, Copy)]
-enum DeliveryListChange {
+enum DeliveryTableChange {
     Enters,
     Leaves,
 }
 
 impl DeliveryTable {
-    pub(super) fn insert(&mut self, delivery: ScheduledDelivery) -> AttemptId {
+    pub(super) fn insert(&mut self, delivery: ScheduledDelivery) -> DeliveryAttemptId {
         self.last_id += 1;
-        let id = AttemptId(self.last_id);
-        self.update_lists(id, &delivery, DeliveryListChange::Enters);
+        let id = DeliveryAttemptId(self.last_id);
+        self.update_lists(id, &delivery, DeliveryTableChange::Enters);
         self.all.insert(id, delivery);
         id
     }
 
-    pub(super) fn remove(&mut self, id: AttemptId) -> ScheduledDelivery {
+    pub(super) fn remove(&mut self, id: DeliveryAttemptId) -> ScheduledDelivery {
         let delivery = self.all.remove(&id).expect("the delivery exists");
-        self.update_lists(id, &delivery, DeliveryListChange::Leaves);
+        self.update_lists(id, &delivery, DeliveryTableChange::Leaves);
         delivery
     }
 
-    fn update_lists(&mut self, id: AttemptId, delivery: &ScheduledDelivery, listing: DeliveryListChange) {
-        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, listing: DeliveryListChange) {
+    fn update_lists(
+        &mut self,
+        id: DeliveryAttemptId,
+        delivery: &ScheduledDelivery,
+        listing: DeliveryTableChange,
+    ) {
+        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, listing: DeliveryTableChange) {
             match listing {
-                DeliveryListChange::Enters => list.insert(value),
-                DeliveryListChange::Leaves => list.remove(&value),
+                DeliveryTableChange::Enters => list.insert(value),
+                DeliveryTableChange::Leaves => list.remove(&value),
             };
         }
         let count = |count: &mut usize| match listing {
-            DeliveryListChange::Enters => *count += 1,
-            DeliveryListChange::Leaves => *count -= 1,
+            DeliveryTableChange::Enters => *count += 1,
+            DeliveryTableChange::Leaves => *count -= 1,
         };
         match (delivery.phase, delivery.role) {
-            (DeliveryPhase::Due(due), DeliveryRole::Suspect) => {
+            (DeliveryPhase::Due(due), DeliveryAttemptKind::Suspect) => {
                 set(&mut self.due_suspects, (due, id), listing);
             }
             (DeliveryPhase::Due(due), _) => set(&mut self.due, (due, id), listing),
@@ -151,9 +156,9 @@ impl DeliveryTable {
             (DeliveryPhase::Stopped, _) => set(&mut self.stopped, (delivery.first_sequence(), id), listing),
         }
         match delivery.role {
-            DeliveryRole::Ordinary => {}
-            DeliveryRole::Suspect => count(&mut self.suspects),
-            DeliveryRole::ParkedRetry => count(&mut self.parked_retries),
+            DeliveryAttemptKind::Ordinary => {}
+            DeliveryAttemptKind::Suspect => count(&mut self.suspects),
+            DeliveryAttemptKind::ParkedRetry => count(&mut self.parked_retries),
         }
         if let Some(failing) = &delivery.failing {
             set(&mut self.failing, (delivery.first_sequence(), id), listing);
@@ -163,7 +168,7 @@ impl DeliveryTable {
         }
     }
 
-    pub(super) fn get(&self, id: AttemptId) -> &ScheduledDelivery {
+    pub(super) fn get(&self, id: DeliveryAttemptId) -> &ScheduledDelivery {
         &self.all[&id]
     }
 
@@ -185,24 +190,26 @@ impl DeliveryTable {
         self.failing.len() + self.parked_retries == self.all.len()
     }
 
-    pub(super) fn first_due(&self) -> Option<(MonotonicTime, AttemptId)> {
+    pub(super) fn first_due(&self) -> Option<(MonotonicTime, DeliveryAttemptId)> {
         self.due.first().copied()
     }
 
-    pub(super) fn first_due_suspect(&self) -> Option<(MonotonicTime, AttemptId)> {
+    pub(super) fn first_due_suspect(&self) -> Option<(MonotonicTime, DeliveryAttemptId)> {
         self.due_suspects.first().copied()
     }
 
-    pub(super) fn first_stopped(&self) -> Option<AttemptId> {
+    pub(super) fn first_stopped(&self) -> Option<DeliveryAttemptId> {
         self.stopped.first().map(|(_, id)| *id)
     }
 
     /// The deliveries that have failed, oldest first, with the sequence number of their first attempt.
-    pub(super) fn failing(&self) -> impl DoubleEndedIterator<Item = (AttemptSequence, AttemptId)> {
+    pub(super) fn failing(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (DeliveryAttemptSequence, DeliveryAttemptId)> {
         self.failing.iter().copied()
     }
 
-    pub(super) fn first_awaiting_success(&self) -> Option<(AttemptSequence, AttemptId)> {
+    pub(super) fn first_awaiting_success(&self) -> Option<(DeliveryAttemptSequence, DeliveryAttemptId)> {
         self.awaiting_success.first().copied()
     }
 }

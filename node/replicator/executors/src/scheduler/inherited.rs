@@ -6,10 +6,10 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
-use super::parking::SchedulerTakeover;
+use super::parking::DeliverySchedulerInitialState;
 
 #[derive(Debug, Default)]
-pub(super) struct InheritedOperations {
+pub(super) struct InheritedParkedOperations {
     /// The operations that were parked, dropped or skipped.
     indexes: BTreeSet<OperationIndex>,
     /// The last parked operation of each subject. The earlier operations of the subject that are not parked are done, because it could not
@@ -17,8 +17,8 @@ pub(super) struct InheritedOperations {
     last_parked: BTreeMap<String, OperationIndex>,
 }
 
-impl InheritedOperations {
-    pub(super) fn new(takeover: &SchedulerTakeover) -> Self {
+impl InheritedParkedOperations {
+    pub(super) fn new(takeover: &DeliverySchedulerInitialState) -> Self {
         let mut inherited = Self::default();
         inherited.indexes.extend(&takeover.settled);
         plant!(DroppedDelivered, inherited.indexes.clear());

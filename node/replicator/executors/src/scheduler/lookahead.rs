@@ -10,7 +10,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::SchedulerBacklog;
-use super::inherited::InheritedOperations;
+use super::inherited::InheritedParkedOperations;
 
 /// The most operations that are taken from beyond the window.
 const TAKEN_MAX: usize = 64;
@@ -18,7 +18,7 @@ const TAKEN_MAX: usize = 64;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct SchedulerLookahead {
+pub(super) struct DeliverySchedulerReadAhead {
     /// Every operation from the end of the window up to here is taken or done, or its subject is in the backlog.
     searched: OperationIndex,
     /// [`SchedulerBacklog::ended_queues`] during that search. It starts over when a subject leaves the backlog, since it has passed over that subject's
@@ -30,7 +30,7 @@ pub(super) struct SchedulerLookahead {
     taken: BTreeSet<OperationIndex>,
 }
 
-impl SchedulerLookahead {
+impl DeliverySchedulerReadAhead {
     /// When the next read can begin.
     pub(super) fn due(&self) -> Option<MonotonicTime> {
         (!self.is_reading && self.taken.len() < TAKEN_MAX).then_some(self.not_before)
@@ -60,7 +60,7 @@ impl SchedulerLookahead {
         end: OperationIndex,
         operations: Vec<LogOperation>,
         backlog: &SchedulerBacklog,
-        inherited: &InheritedOperations,
+        inherited: &InheritedParkedOperations,
     ) -> Option<LogOperation> {
         self.is_reading = false;
         let Some(first) = operations.first() else {

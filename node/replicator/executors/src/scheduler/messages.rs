@@ -8,27 +8,27 @@ use super::parking::{ExecutorAdminCommand, ExecutorCommandId};
 
 /// Identifies an attempt while it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AttemptId(pub(super) u64);
+pub struct DeliveryAttemptId(pub(super) u64);
 
 /// An event that the scheduler handles.
 #[derive(Debug)]
-pub enum SchedulerEvent {
+pub enum DeliverySchedulerEvent {
     /// The next committed operations, in log order.
     Committed(Vec<LogOperation>),
-    /// The end of a [`SchedulerEffect::Attempt`].
+    /// The end of a [`DeliverySchedulerEffect::Attempt`].
     AttemptFinished {
         /// The attempt.
-        id: AttemptId,
+        id: DeliveryAttemptId,
         /// Its result.
         outcomes: DeliveryAttemptOutcomes,
         /// From 0 to 1, for the jitter of waits.
         random: f64,
     },
-    /// The response to [`SchedulerEffect::Load`], in ascending order: the first of the operations, as far as they could be read.
+    /// The response to [`DeliverySchedulerEffect::Load`], in ascending order: the first of the operations, as far as they could be read.
     Loaded(Vec<LogOperation>),
-    /// The response to [`SchedulerEffect::LookAhead`]: consecutive committed operations, or none if there are none or they could not be read.
+    /// The response to [`DeliverySchedulerEffect::LookAhead`]: consecutive committed operations, or none if there are none or they could not be read.
     LookedAhead(Vec<LogOperation>),
-    /// The response to [`SchedulerEffect::RecordDeadLetter`].
+    /// The response to [`DeliverySchedulerEffect::RecordDeadLetter`].
     DeadLetterRecorded {
         /// The operation.
         index: OperationIndex,
@@ -37,7 +37,7 @@ pub enum SchedulerEvent {
     },
     /// Whether the store takes further parked operations.
     MayPark(bool),
-    /// A request of an administrator. The response is in a [`SchedulerReport`](super::SchedulerReport).
+    /// A request of an administrator. The response is in a [`DeliveryProgressReport`](super::DeliveryProgressReport).
     Command(ExecutorCommandId, ExecutorAdminCommand),
     /// The changes of a command that has succeeded are durable, and committed if only the leader's replicator executes.
     Confirmed(ExecutorCommandId),
@@ -47,34 +47,34 @@ pub enum SchedulerEvent {
 
 /// An action for the runtime.
 #[derive(Debug)]
-pub enum SchedulerEffect {
-    /// Call the endpoint. [`SchedulerEvent::AttemptFinished`] follows.
+pub enum DeliverySchedulerEffect {
+    /// Call the endpoint. [`DeliverySchedulerEvent::AttemptFinished`] follows.
     Attempt {
         /// Returned with the response.
-        id: AttemptId,
+        id: DeliveryAttemptId,
         /// In log order, and never empty.
         operations: Vec<LogOperation>,
         /// 1 for the first attempt at these operations.
         number: u64,
     },
-    /// Read these parked operations. [`SchedulerEvent::Loaded`] follows; until then there is no other load.
+    /// Read these parked operations. [`DeliverySchedulerEvent::Loaded`] follows; until then there is no other load.
     Load(Vec<OperationIndex>),
-    /// Read some committed operations from this index on. [`SchedulerEvent::LookedAhead`] follows; until then there is no other request.
+    /// Read some committed operations from this index on. [`DeliverySchedulerEvent::LookedAhead`] follows; until then there is no other request.
     LookAhead(OperationIndex),
-    /// Write a dead letter. [`SchedulerEvent::DeadLetterRecorded`] follows; until then no attempt begins.
+    /// Write a dead letter. [`DeliverySchedulerEvent::DeadLetterRecorded`] follows; until then no attempt begins.
     RecordDeadLetter {
         /// The operation that is skipped.
         operation: LogOperation,
         /// Its last failure.
-        failure: OperationFailure,
+        failure: OperationDeliveryFailure,
     },
     /// An event to log and to count in the metrics.
-    Notice(SchedulerNotice),
+    Notice(DeliverySchedulerNotice),
 }
 
 /// The last failure of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationFailure {
+pub struct OperationDeliveryFailure {
     /// The operation, or the first operation of a batch.
     pub index: OperationIndex,
     /// Its term.
@@ -87,25 +87,25 @@ pub struct OperationFailure {
 
 /// Events that users should know of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SchedulerNotice {
+pub enum DeliverySchedulerNotice {
     /// The first attempt at an operation or a batch has failed.
-    Fails(OperationFailure),
+    Fails(OperationDeliveryFailure),
     /// A batch is halved.
     Halved,
     /// An operation has failed permanently, and execution has stopped.
-    Stopped(OperationFailure),
+    Stopped(OperationDeliveryFailure),
     /// An operation is skipped, and its dead letter is on disk.
-    Skipped(OperationFailure),
+    Skipped(OperationDeliveryFailure),
     /// An operation is parked as soon as there is room, and so are the later operations of its subject.
-    Parks(OperationFailure),
+    Parks(OperationDeliveryFailure),
 }
 
 /// The state of execution, for users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SchedulerStatus<'a> {
+pub struct DeliverySchedulerStatus<'a> {
     /// The failure that blocks execution. Failures of parked operations do not count, nor do failures that are probably transient while
     /// other operations succeed.
-    pub failure: Option<&'a OperationFailure>,
+    pub failure: Option<&'a OperationDeliveryFailure>,
     /// Execution has stopped at `failure`.
     pub is_stopped: bool,
     /// Operations wait for room among the parked operations.

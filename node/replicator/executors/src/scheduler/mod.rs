@@ -23,7 +23,7 @@
 //! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
 //! - An operation is parked only if it has failed permanently, if it follows a parked operation of its subject, or if it has failed before
 //!   and after the success of another subject.
-//! - No attempt depends on a retry, a drop or a skip before that command is [confirmed](SchedulerEvent::Confirmed). A later scheduler may not know of
+//! - No attempt depends on a retry, a drop or a skip before that command is [confirmed](DeliverySchedulerEvent::Confirmed). A later scheduler may not know of
 //!   it, and would then deliver an operation after later ones.
 //!
 //! The work for an operation is logarithmic in the size of the backlog. Commands take linear time.
@@ -49,20 +49,21 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use attempts::AttemptHistory;
+use attempts::DeliveryAttemptHistory;
 use backlog::SchedulerBacklog;
-use commands::{PendingDeadLetter, UnconfirmedCommand};
-pub use config::{BatchLimit, SchedulerConfig};
+use commands::{PendingDeadLetter, UnpersistedAdminCommand};
+pub use config::{DeliveryBatchByteLimit, DeliverySchedulerConfig};
 use deliveries::DeliveryTable;
-use inherited::InheritedOperations;
-use lookahead::SchedulerLookahead;
+use inherited::InheritedParkedOperations;
+use lookahead::DeliverySchedulerReadAhead;
 pub use messages::{
-    AttemptId, OperationFailure, SchedulerEffect, SchedulerEvent, SchedulerNotice, SchedulerStatus,
+    DeliveryAttemptId, DeliverySchedulerEffect, DeliverySchedulerEvent, DeliverySchedulerNotice,
+    DeliverySchedulerStatus, OperationDeliveryFailure,
 };
 pub use parking::{
-    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, PARKED_MAX, ParkedEntry,
-    ParkedOperationSelection, ParkedState, ParkedStatus, SchedulerParkingChange, SchedulerReport,
-    SchedulerTakeover,
+    DeliveryProgressReport, DeliverySchedulerInitialState, ExecutorAdminCommand, ExecutorCommandId,
+    ExecutorCommandRejection, PARKED_MAX, ParkedOperationMetadata, ParkedOperationSelection,
+    ParkedRetryStatus, ParkedState, SchedulerParkingChange,
 };
 pub use policy::{ExecutorRetryPolicy, OnFailure};
 use window::ExecutionWindow;
@@ -73,54 +74,58 @@ const SHOWN_AFTER: u64 = 3;
 /// See the [module](self).
 #[derive(Debug)]
 pub struct DeliveryScheduler {
-    config: SchedulerConfig,
-    batch_limit: BatchLimit,
+    config: DeliverySchedulerConfig,
+    batch_limit: DeliveryBatchByteLimit,
     window: ExecutionWindow,
-    inherited: InheritedOperations,
+    inherited: InheritedParkedOperations,
     backlog: SchedulerBacklog,
     deliveries: DeliveryTable,
-    history: AttemptHistory,
-    lookahead: SchedulerLookahead,
+    history: DeliveryAttemptHistory,
+    lookahead: DeliverySchedulerReadAhead,
     /// Skipped operations whose dead letters are not on disk yet. They have left the backlog.
     dead_letters: BTreeMap<OperationIndex, PendingDeadLetter>,
     /// Commands whose changes are not durable yet. The replicator's core limits their number.
-    unconfirmed: BTreeMap<ExecutorCommandId, UnconfirmedCommand>,
+    unconfirmed: BTreeMap<ExecutorCommandId, UnpersistedAdminCommand>,
     may_park: bool,
     is_stopping: bool,
-    effects: Vec<SchedulerEffect>,
-    report: SchedulerReport,
+    effects: Vec<DeliverySchedulerEffect>,
+    report: DeliveryProgressReport,
 }
 
 impl DeliveryScheduler {
-    /// The first operation of [`SchedulerEvent::Committed`] follows the executed index.
-    pub fn new(config: SchedulerConfig, batch_limit: BatchLimit, takeover: SchedulerTakeover) -> Self {
+    /// The first operation of [`DeliverySchedulerEvent::Committed`] follows the executed index.
+    pub fn new(
+        config: DeliverySchedulerConfig,
+        batch_limit: DeliveryBatchByteLimit,
+        takeover: DeliverySchedulerInitialState,
+    ) -> Self {
         Self {
             config,
             batch_limit,
             window: ExecutionWindow::default(),
-            inherited: InheritedOperations::new(&takeover),
+            inherited: InheritedParkedOperations::new(&takeover),
             backlog: SchedulerBacklog::new(takeover.parked),
             deliveries: DeliveryTable::default(),
-            history: AttemptHistory::default(),
-            lookahead: SchedulerLookahead::default(),
+            history: DeliveryAttemptHistory::default(),
+            lookahead: DeliverySchedulerReadAhead::default(),
             dead_letters: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             may_park: takeover.may_park,
             is_stopping: false,
             effects: Vec::new(),
-            report: SchedulerReport::default(),
+            report: DeliveryProgressReport::default(),
         }
     }
 
     /// Handles an event.
-    pub fn handle(&mut self, now: MonotonicTime, event: SchedulerEvent) {
+    pub fn handle(&mut self, now: MonotonicTime, event: DeliverySchedulerEvent) {
         match event {
-            SchedulerEvent::Committed(operations) => self.window.extend(operations),
-            SchedulerEvent::AttemptFinished { id, outcomes, random } => {
+            DeliverySchedulerEvent::Committed(operations) => self.window.extend(operations),
+            DeliverySchedulerEvent::AttemptFinished { id, outcomes, random } => {
                 self.attempt_finished(now, id, outcomes, random);
             }
-            SchedulerEvent::Loaded(operations) => self.loaded(now, &operations),
-            SchedulerEvent::LookedAhead(operations) => {
+            DeliverySchedulerEvent::Loaded(operations) => self.loaded(now, &operations),
+            DeliverySchedulerEvent::LookedAhead(operations) => {
                 let end = self.window.end();
                 let found = self
                     .lookahead
@@ -129,28 +134,28 @@ impl DeliveryScheduler {
                     self.backlog.push(operation);
                 }
             }
-            SchedulerEvent::DeadLetterRecorded { index, result } => self.recorded(index, result),
-            SchedulerEvent::MayPark(may_park) => self.may_park = may_park,
-            SchedulerEvent::Command(id, command) => self.command(id, command),
-            SchedulerEvent::Confirmed(id) => self.confirmed(id),
-            SchedulerEvent::Stop => self.is_stopping = true,
+            DeliverySchedulerEvent::DeadLetterRecorded { index, result } => self.recorded(index, result),
+            DeliverySchedulerEvent::MayPark(may_park) => self.may_park = may_park,
+            DeliverySchedulerEvent::Command(id, command) => self.command(id, command),
+            DeliverySchedulerEvent::Confirmed(id) => self.confirmed(id),
+            DeliverySchedulerEvent::Stop => self.is_stopping = true,
         }
     }
 
     /// Everything that is to be done now.
-    pub fn effects(&mut self, now: MonotonicTime) -> Vec<SchedulerEffect> {
+    pub fn effects(&mut self, now: MonotonicTime) -> Vec<DeliverySchedulerEffect> {
         self.move_window();
         while self.may_begin() && self.begin_next(now) {}
         if self.lookahead_due().is_some_and(|due| due <= now) {
             let from = self.lookahead.begin(self.window.end(), &self.backlog);
-            self.effects.push(SchedulerEffect::LookAhead(from));
+            self.effects.push(DeliverySchedulerEffect::LookAhead(from));
         }
         std::mem::take(&mut self.effects)
     }
 
     /// The progress up to the last call of [`DeliveryScheduler::effects`], if there is any.
-    pub fn report(&mut self) -> Option<SchedulerReport> {
-        Some(std::mem::take(&mut self.report)).filter(|report| *report != SchedulerReport::default())
+    pub fn report(&mut self) -> Option<DeliveryProgressReport> {
+        Some(std::mem::take(&mut self.report)).filter(|report| *report != DeliveryProgressReport::default())
     }
 
     /// When there may be further effects without an event, after those of `now`.
@@ -167,10 +172,10 @@ impl DeliveryScheduler {
     }
 
     /// The current state.
-    pub fn status(&self) -> SchedulerStatus<'_> {
+    pub fn status(&self) -> DeliverySchedulerStatus<'_> {
         let stop = self.stop();
         let is_parking_full = self.dead_letters.is_empty() && self.backlog.waits_for_room(self.window.end());
-        SchedulerStatus {
+        DeliverySchedulerStatus {
             failure: stop.or_else(|| self.shown_failure()),
             is_stopped: stop.is_some(),
             is_parking_full,
@@ -179,7 +184,7 @@ impl DeliveryScheduler {
     }
 
     /// The failure at which execution has stopped.
-    fn stop(&self) -> Option<&OperationFailure> {
+    fn stop(&self) -> Option<&OperationDeliveryFailure> {
         let given_up = self.deliveries.first_stopped();
         let given_up = given_up.and_then(|id| self.deliveries.get(id).failing.as_ref());
         let unrecorded = || {
@@ -190,7 +195,7 @@ impl DeliveryScheduler {
         given_up.map(|failing| &failing.last).or_else(unrecorded)
     }
 
-    fn shown_failure(&self) -> Option<&OperationFailure> {
+    fn shown_failure(&self) -> Option<&OperationDeliveryFailure> {
         let (_, oldest) = self.deliveries.failing().next()?;
         let (newest, _) = self.deliveries.failing().next_back()?;
         let oldest = self.deliveries.get(oldest);
@@ -209,7 +214,7 @@ impl DeliveryScheduler {
         let is_stopped = self.deliveries.first_stopped().is_some();
         plant!(AttemptAfterStop, let is_stopped = false);
         let is_skipping =
-            !self.dead_letters.is_empty() || self.unconfirmed.values().any(UnconfirmedCommand::skips);
+            !self.dead_letters.is_empty() || self.unconfirmed.values().any(UnpersistedAdminCommand::skips);
         !self.is_stopping && !is_stopped && !is_skipping
     }
 

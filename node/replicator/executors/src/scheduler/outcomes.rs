@@ -11,14 +11,15 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::{ClaimedOperation, HeldQueueState};
+use super::backlog::{ClaimedBacklogOperation, ParkedQueueHeadState};
 use super::deliveries::{
-    AttemptSequence, AttemptStart, DeliveryPhase, DeliveryRetryState, DeliveryRole, ScheduledDelivery,
+    DeliveryAttemptKind, DeliveryAttemptSequence, DeliveryAttemptStart, DeliveryPhase, DeliveryRetryState,
+    ScheduledDelivery,
 };
 use super::policy::DeliveryRetryDecision;
 use super::{
-    AttemptId, DeliveryScheduler, OnFailure, OperationFailure, ParkedState, ParkedStatus, SchedulerEffect,
-    SchedulerNotice, SchedulerParkingChange,
+    DeliveryAttemptId, DeliveryScheduler, DeliverySchedulerEffect, DeliverySchedulerNotice, OnFailure,
+    OperationDeliveryFailure, ParkedRetryStatus, ParkedState, SchedulerParkingChange,
 };
 
 /// An operation at the beginning of a full window counts as blocking it once it has failed for this long. With a backlog, the window is
@@ -29,7 +30,7 @@ impl DeliveryScheduler {
     pub(super) fn attempt_finished(
         &mut self,
         now: MonotonicTime,
-        id: AttemptId,
+        id: DeliveryAttemptId,
         response: DeliveryAttemptOutcomes,
         random: f64,
     ) {
@@ -76,7 +77,10 @@ impl DeliveryScheduler {
         let mut outcomes = outcomes.into_iter();
         // Subjects with a failed operation. Their later operations are repeated after it, whatever their outcome.
         let mut failed_subjects = HashSet::new();
-        for (sequence, claim) in (delivery.last.sequence.0..).map(AttemptSequence).zip(claims) {
+        for (sequence, claim) in (delivery.last.sequence.0..)
+            .map(DeliveryAttemptSequence)
+            .zip(claims)
+        {
             let index = claim.operation.index;
             let outcome = outcomes.next();
             let follows_failure = failed_subjects.contains(&claim.key);
@@ -89,7 +93,7 @@ impl DeliveryScheduler {
                 }
                 Some(Err(failed)) => {
                     let key = claim.key.clone();
-                    let last = AttemptStart {
+                    let last = DeliveryAttemptStart {
                         sequence,
                         ..delivery.last
                     };
@@ -108,7 +112,7 @@ impl DeliveryScheduler {
         }
     }
 
-    fn executed(&mut self, claim: &ClaimedOperation, result: Option<Bytes>) {
+    fn executed(&mut self, claim: &ClaimedBacklogOperation, result: Option<Bytes>) {
         let index = claim.operation.index;
         match self.backlog.remove(index) {
             Some(_) => self.report.results.push((index, result)),
@@ -148,7 +152,7 @@ impl DeliveryScheduler {
             counted: counted + u64::from(failed.kind.is_counted()),
             next_sequence: self.history.next(),
             not_before: now + failed.kind.retry_after(),
-            last: OperationFailure {
+            last: OperationDeliveryFailure {
                 index: first.index,
                 term: first.term,
                 attempts: attempts + 1,
@@ -158,7 +162,7 @@ impl DeliveryScheduler {
     }
 
     fn next_after(&self, failing: &DeliveryRetryState, random: f64) -> DeliveryRetryDecision {
-        let OperationFailure { attempts, failed, .. } = &failing.last;
+        let OperationDeliveryFailure { attempts, failed, .. } = &failing.last;
         self.config
             .policy
             .after(failed.kind, *attempts, failing.counted, random)
@@ -175,7 +179,8 @@ impl DeliveryScheduler {
             .first
             .is_some_and(|first| now - first.time >= BLOCKS_WINDOW_AFTER);
         let holds_back = lasts && self.window.is_blocked_by(failing.last.index);
-        let is_often = failing.counted >= self.config.park_after || delivery.role == DeliveryRole::Suspect;
+        let is_often =
+            failing.counted >= self.config.park_after || delivery.role == DeliveryAttemptKind::Suspect;
         self.config.parks() && failing.last.failed.kind.is_counted() && (is_often || holds_back)
     }
 
@@ -222,7 +227,7 @@ impl DeliveryScheduler {
                     ..part_of(&delivery, first)
                 });
                 self.effects
-                    .push(SchedulerEffect::Notice(SchedulerNotice::Halved));
+                    .push(DeliverySchedulerEffect::Notice(DeliverySchedulerNotice::Halved));
             }
         }
     }
@@ -235,10 +240,12 @@ impl DeliveryScheduler {
         self.deliveries.insert(delivery);
     }
 
-    fn note_first_failure(&mut self, failure: &OperationFailure) {
+    fn note_first_failure(&mut self, failure: &OperationDeliveryFailure) {
         if failure.attempts == 1 {
             self.effects
-                .push(SchedulerEffect::Notice(SchedulerNotice::Fails(failure.clone())));
+                .push(DeliverySchedulerEffect::Notice(DeliverySchedulerNotice::Fails(
+                    failure.clone(),
+                )));
         }
     }
 
@@ -269,19 +276,19 @@ impl DeliveryScheduler {
         plant!(ParkedInOutage, let fails_alone = fails_alone || delivery.first_sequence() < succeeded);
         match next {
             DeliveryRetryDecision::RetryIn(wait) if !(is_suspicious && fails_alone) => {
-                let is_suspect = is_suspicious || delivery.role == DeliveryRole::Suspect;
+                let is_suspect = is_suspicious || delivery.role == DeliveryAttemptKind::Suspect;
                 delivery.role = if is_suspect {
-                    DeliveryRole::Suspect
+                    DeliveryAttemptKind::Suspect
                 } else {
-                    DeliveryRole::Ordinary
+                    DeliveryAttemptKind::Ordinary
                 };
                 delivery.awaits_success = is_suspicious;
                 self.retry(delivery, failing, DeliveryPhase::Due(now + wait));
             }
             DeliveryRetryDecision::FailPermanently(OnFailure::Stop) => {
-                let notice = SchedulerNotice::Stopped(failing.last.clone());
+                let notice = DeliverySchedulerNotice::Stopped(failing.last.clone());
                 self.retry(delivery, failing, DeliveryPhase::Stopped);
-                self.effects.push(SchedulerEffect::Notice(notice));
+                self.effects.push(DeliverySchedulerEffect::Notice(notice));
             }
             DeliveryRetryDecision::FailPermanently(OnFailure::Skip) => {
                 self.note_first_failure(&failing.last);
@@ -289,12 +296,14 @@ impl DeliveryScheduler {
                 self.requeue(delivery);
             }
             DeliveryRetryDecision::RetryIn(_) | DeliveryRetryDecision::FailPermanently(OnFailure::Park) => {
-                let OperationFailure { attempts, failed, .. } = &failing.last;
+                let OperationDeliveryFailure { attempts, failed, .. } = &failing.last;
                 let hold = hold_after(now, next, *attempts, failing.counted, failed.why.clone());
                 self.backlog.hold(index, hold, &mut self.report.changes);
                 self.requeue(delivery);
                 self.effects
-                    .push(SchedulerEffect::Notice(SchedulerNotice::Parks(failing.last)));
+                    .push(DeliverySchedulerEffect::Notice(DeliverySchedulerNotice::Parks(
+                        failing.last,
+                    )));
             }
         }
     }
@@ -319,12 +328,12 @@ impl DeliveryScheduler {
 }
 
 /// A delivery for some operations of a halved batch.
-fn part_of(batch: &ScheduledDelivery, claims: Vec<ClaimedOperation>) -> ScheduledDelivery {
+fn part_of(batch: &ScheduledDelivery, claims: Vec<ClaimedBacklogOperation>) -> ScheduledDelivery {
     ScheduledDelivery {
         is_halving: batch.is_halving,
         // If the batch is halved for failing too often, its parts count as failing since its first attempt.
         first: batch.first.filter(|_| batch.is_halving),
-        ..ScheduledDelivery::new(claims, DeliveryRole::Ordinary)
+        ..ScheduledDelivery::new(claims, DeliveryAttemptKind::Ordinary)
     }
 }
 
@@ -335,15 +344,15 @@ fn hold_after(
     attempts: u64,
     counted: u64,
     error: String,
-) -> HeldQueueState {
+) -> ParkedQueueHeadState {
     let (state, due) = match next {
         DeliveryRetryDecision::RetryIn(wait) => (ParkedState::Retrying, now + wait),
         DeliveryRetryDecision::FailPermanently(_) => (ParkedState::GivenUp, MonotonicTime::NEVER),
     };
-    let status = ParkedStatus {
+    let status = ParkedRetryStatus {
         state,
         attempts,
         error,
     };
-    HeldQueueState { status, counted, due }
+    ParkedQueueHeadState { status, counted, due }
 }

@@ -20,7 +20,7 @@ pub enum ParkedState {
 
 /// The state of a parked operation, and how it got there.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ParkedStatus {
+pub struct ParkedRetryStatus {
     /// Why it is not being attempted.
     pub state: ParkedState,
     /// Failed attempts.
@@ -31,7 +31,7 @@ pub struct ParkedStatus {
 
 /// A parked operation without its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParkedEntry {
+pub struct ParkedOperationMetadata {
     /// Its index.
     pub index: OperationIndex,
     /// Empty if it has none.
@@ -39,14 +39,14 @@ pub struct ParkedEntry {
     /// See [`LogOperation::weight`].
     pub weight: usize,
     /// Its last recorded status.
-    pub status: ParkedStatus,
+    pub status: ParkedRetryStatus,
 }
 
 /// The state that a new scheduler takes over from earlier processes and leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SchedulerTakeover {
+pub struct DeliverySchedulerInitialState {
     /// In ascending order. They may be above the executed index.
-    pub parked: Vec<ParkedEntry>,
+    pub parked: Vec<ParkedOperationMetadata>,
     /// Operations above the executed index that were dropped or skipped. The scheduler must not attempt them again.
     pub settled: Vec<OperationIndex>,
     /// Whether the store takes further operations.
@@ -61,14 +61,14 @@ pub enum SchedulerParkingChange {
         /// The whole operation.
         operation: LogOperation,
         /// Its first status.
-        status: ParkedStatus,
+        status: ParkedRetryStatus,
     },
     /// A parked operation has another status.
     Status {
         /// The operation.
         index: OperationIndex,
         /// Its new status.
-        status: ParkedStatus,
+        status: ParkedRetryStatus,
     },
     /// A parked operation is executed, and no longer parked.
     Executed(OperationIndex),
@@ -131,7 +131,7 @@ pub enum ExecutorCommandRejection {
 /// The receiver makes the changes of all reports durable in their order. It must not let the durable executed index reach `executed`, nor
 /// forward `responses`, before the changes of this report are durable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SchedulerReport {
+pub struct DeliveryProgressReport {
     /// They may concern operations above `executed`.
     pub changes: Vec<SchedulerParkingChange>,
     /// Every operation up to here is executed, parked, dropped or skipped. Absent if it has not moved.

@@ -11,18 +11,18 @@ use raftlog_replicate_log::LogOperation;
 use super::*;
 
 /// A scheduler, and an endpoint that responds to its attempts in their order.
-struct SchedulerFixture {
+struct DeliverySchedulerFixture {
     scheduler: DeliveryScheduler,
     now: MonotonicTime,
     log: Vec<LogOperation>,
-    running: VecDeque<(AttemptId, Vec<u64>)>,
+    running: VecDeque<(DeliveryAttemptId, Vec<u64>)>,
     executed: u64,
     parked: Vec<u64>,
     responses: Vec<Result<u64, ExecutorCommandRejection>>,
 }
 
-fn config(on_failure: OnFailure) -> SchedulerConfig {
-    SchedulerConfig::new(ExecutorRetryPolicy {
+fn config(on_failure: OnFailure) -> DeliverySchedulerConfig {
+    DeliverySchedulerConfig::new(ExecutorRetryPolicy {
         wait_first: Duration::from_millis(100),
         wait_longest: Duration::from_secs(30),
         attempts_max: None,
@@ -46,9 +46,9 @@ fn works() -> impl Fn(&[u64]) -> DeliveryAttemptOutcomes {
     failing(&[], DeliveryFailure::transient("500"))
 }
 
-impl SchedulerFixture {
+impl DeliverySchedulerFixture {
     /// Each letter is an operation with that subject; `-` has none. A capital letter is a tombstone.
-    fn new(config: SchedulerConfig, subjects: &str) -> Self {
+    fn new(config: DeliverySchedulerConfig, subjects: &str) -> Self {
         let operation = |(index, subject): (u64, char)| LogOperation {
             index: OperationIndex(index),
             term: Term(1),
@@ -64,13 +64,13 @@ impl SchedulerFixture {
             }),
             is_erased: subject.is_uppercase(),
         };
-        let limit = BatchLimit {
+        let limit = DeliveryBatchByteLimit {
             bytes: |_| 0,
             bytes_max: 0,
         };
-        let takeover = SchedulerTakeover {
+        let takeover = DeliverySchedulerInitialState {
             may_park: true,
-            ..SchedulerTakeover::default()
+            ..DeliverySchedulerInitialState::default()
         };
         let mut fixture = Self {
             scheduler: DeliveryScheduler::new(config, limit, takeover),
@@ -81,11 +81,11 @@ impl SchedulerFixture {
             parked: Vec::new(),
             responses: Vec::new(),
         };
-        fixture.handle(SchedulerEvent::Committed(fixture.log.clone()));
+        fixture.handle(DeliverySchedulerEvent::Committed(fixture.log.clone()));
         fixture
     }
 
-    fn handle(&mut self, event: SchedulerEvent) {
+    fn handle(&mut self, event: DeliverySchedulerEvent) {
         self.scheduler.handle(self.now, event);
         self.apply_effects();
     }
@@ -108,24 +108,24 @@ impl SchedulerFixture {
         for effect in effects {
             let log = self.log.iter().cloned();
             match effect {
-                SchedulerEffect::Attempt { id, operations, .. } => {
+                DeliverySchedulerEffect::Attempt { id, operations, .. } => {
                     self.running
                         .push_back((id, operations.iter().map(|it| it.index.0).collect()));
                 }
-                SchedulerEffect::Load(indexes) => self.handle(SchedulerEvent::Loaded(
+                DeliverySchedulerEffect::Load(indexes) => self.handle(DeliverySchedulerEvent::Loaded(
                     log.filter(|it| indexes.contains(&it.index)).collect(),
                 )),
-                SchedulerEffect::LookAhead(from) => {
-                    self.handle(SchedulerEvent::LookedAhead(
+                DeliverySchedulerEffect::LookAhead(from) => {
+                    self.handle(DeliverySchedulerEvent::LookedAhead(
                         log.filter(|it| it.index >= from).collect(),
                     ));
                 }
-                SchedulerEffect::RecordDeadLetter { operation, .. } => {
+                DeliverySchedulerEffect::RecordDeadLetter { operation, .. } => {
                     let index = operation.index;
                     let result = Ok(());
-                    self.handle(SchedulerEvent::DeadLetterRecorded { index, result });
+                    self.handle(DeliverySchedulerEvent::DeadLetterRecorded { index, result });
                 }
-                SchedulerEffect::Notice(_) => {}
+                DeliverySchedulerEffect::Notice(_) => {}
             }
         }
     }
@@ -138,7 +138,7 @@ impl SchedulerFixture {
                 let response = endpoint(&indexes);
                 let random = 1.0;
                 attempts.push(indexes.iter().map(u64::to_string).collect::<Vec<_>>().join("+"));
-                self.handle(SchedulerEvent::AttemptFinished {
+                self.handle(DeliverySchedulerEvent::AttemptFinished {
                     id,
                     outcomes: response,
                     random,
@@ -154,12 +154,12 @@ impl SchedulerFixture {
     }
 
     fn unconfirmed(&mut self, command: ExecutorAdminCommand) -> Result<u64, ExecutorCommandRejection> {
-        self.handle(SchedulerEvent::Command(ExecutorCommandId(1), command));
+        self.handle(DeliverySchedulerEvent::Command(ExecutorCommandId(1), command));
         self.responses.pop().unwrap()
     }
 
     fn confirm(&mut self) {
-        self.handle(SchedulerEvent::Confirmed(ExecutorCommandId(1)));
+        self.handle(DeliverySchedulerEvent::Confirmed(ExecutorCommandId(1)));
     }
 
     fn command(&mut self, command: ExecutorAdminCommand) -> Result<u64, ExecutorCommandRejection> {
@@ -171,7 +171,7 @@ impl SchedulerFixture {
 
 #[test]
 fn by_default_a_failure_holds_up_all_subjects() {
-    let mut fixture = SchedulerFixture::new(config(OnFailure::Stop), "abc");
+    let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Stop), "abc");
     assert_eq!(
         fixture.respond(8, failing(&[2], DeliveryFailure::transient("500"))),
         "1 2 2 2 2 2 2 2"
@@ -179,16 +179,16 @@ fn by_default_a_failure_holds_up_all_subjects() {
     assert_eq!(fixture.now, MonotonicTime(6_300_000));
     assert_eq!(fixture.scheduler.status().failure.map(|it| it.attempts), Some(7));
     assert_eq!(fixture.respond(9, works()), "2 3");
-    assert_eq!(fixture.scheduler.status(), SchedulerStatus::default());
+    assert_eq!(fixture.scheduler.status(), DeliverySchedulerStatus::default());
 }
 
 #[test]
 fn other_subjects_overtake_but_the_executed_index_waits() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         parallel: 2,
         ..config(OnFailure::Stop)
     };
-    let mut fixture = SchedulerFixture::new(config, "aab--");
+    let mut fixture = DeliverySchedulerFixture::new(config, "aab--");
     assert_eq!(
         fixture.respond(5, failing(&[1], DeliveryFailure::transient("500"))),
         "1 3 4 5 1"
@@ -200,24 +200,24 @@ fn other_subjects_overtake_but_the_executed_index_waits() {
 
 #[test]
 fn batches_share_the_subjects_among_the_parallel_attempts() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         parallel: 2,
         batch: Some(4),
         ..config(OnFailure::Stop)
     };
     assert_eq!(
-        SchedulerFixture::new(config, "abababa").respond(9, works()),
+        DeliverySchedulerFixture::new(config, "abababa").respond(9, works()),
         "1+3+5+7 2+4+6"
     );
 }
 
 #[test]
 fn a_batch_is_retried_whole_and_halved_when_it_is_rejected() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         batch: Some(8),
         ..config(OnFailure::Skip)
     };
-    let mut fixture = SchedulerFixture::new(config, "abababab");
+    let mut fixture = DeliverySchedulerFixture::new(config, "abababab");
     assert_eq!(
         fixture.respond(2, failing(&[3], DeliveryFailure::transient("500"))),
         "1+2+3+4+5+6+7+8 1+2+3+4+5+6+7+8"
@@ -229,7 +229,7 @@ fn a_batch_is_retried_whole_and_halved_when_it_is_rejected() {
 
 #[test]
 fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         batch: Some(8),
         ..config(OnFailure::Skip)
     };
@@ -237,7 +237,7 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
         (DeliveryFailure::transient("again"), "1 3"),
         (DeliveryFailure::permanent("no"), ""),
     ] {
-        let mut fixture = SchedulerFixture::new(config, "aba");
+        let mut fixture = DeliverySchedulerFixture::new(config, "aba");
         let outcomes = vec![
             Err(failed),
             Ok(DeliverySuccess::default()),
@@ -254,24 +254,24 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
 
 #[test]
 fn a_failing_subject_is_parked_after_another_has_succeeded() {
-    let mut fixture = SchedulerFixture::new(config(OnFailure::Park), "aabab");
+    let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Park), "aabab");
     assert_eq!(
         fixture.respond(8, failing(&[1], DeliveryFailure::transient("500"))),
         "1 1 1 1 1 3 1 5"
     );
     assert_eq!((fixture.executed, &fixture.parked[..]), (5, &[1, 2, 4][..]));
-    assert_eq!(fixture.scheduler.status(), SchedulerStatus::default());
+    assert_eq!(fixture.scheduler.status(), DeliverySchedulerStatus::default());
     assert_eq!(fixture.respond(9, works()), "1 2 4");
     assert!(fixture.parked.is_empty());
 }
 
 #[test]
 fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         parallel: 4,
         ..config(OnFailure::Park)
     };
-    let mut fixture = SchedulerFixture::new(config, "abc");
+    let mut fixture = DeliverySchedulerFixture::new(config, "abc");
     fixture.running.rotate_right(1);
     assert_eq!(fixture.respond(1, works()), "3");
     fixture.respond(100, failing(&[1, 2], DeliveryFailure::no_response("down")));
@@ -283,7 +283,7 @@ fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
 
 #[test]
 fn neither_an_outage_nor_its_end_parks_anything() {
-    let mut fixture = SchedulerFixture::new(config(OnFailure::Park), "abcabc");
+    let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Park), "abcabc");
     fixture.respond(100, failing(&[1, 2, 3], DeliveryFailure::no_response("down")));
     assert!(fixture.scheduler.status().failure.is_some());
     fixture.respond(1, works());
@@ -299,12 +299,12 @@ fn neither_an_outage_nor_its_end_parks_anything() {
 
 #[test]
 fn a_subject_that_fills_the_window_is_parked() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         window: 3,
         park_after: u64::MAX,
         ..config(OnFailure::Park)
     };
-    let mut fixture = SchedulerFixture::new(config, "aaaaaabb");
+    let mut fixture = DeliverySchedulerFixture::new(config, "aaaaaabb");
     assert_eq!(
         fixture.respond(8, failing(&[1], DeliveryFailure::transient("500"))),
         "1 1 1 1 1 7 1 8"
@@ -314,11 +314,11 @@ fn a_subject_that_fills_the_window_is_parked() {
 
 #[test]
 fn operations_that_are_given_up_wait_for_a_command() {
-    let config = SchedulerConfig {
+    let config = DeliverySchedulerConfig {
         parked_max: 3,
         ..config(OnFailure::Park)
     };
-    let mut fixture = SchedulerFixture::new(config, "--aaa");
+    let mut fixture = DeliverySchedulerFixture::new(config, "--aaa");
     let rejects = || failing(&[1, 3], DeliveryFailure::permanent("400"));
     assert_eq!(fixture.respond(9, rejects()), "1 2 3");
     assert_eq!((fixture.executed, &fixture.parked[..]), (4, &[1, 3, 4][..]));
@@ -341,7 +341,7 @@ fn operations_that_are_given_up_wait_for_a_command() {
 
 #[test]
 fn stopped_execution_continues_after_resume_or_skip() {
-    let mut fixture = SchedulerFixture::new(config(OnFailure::Stop), "abc");
+    let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Stop), "abc");
     let rejects = || failing(&[2], DeliveryFailure::permanent("400"));
     assert_eq!(
         fixture.command(ExecutorAdminCommand::Resume),
@@ -370,14 +370,14 @@ fn only_the_subjects_of_a_drop_or_a_retry_wait_until_it_is_confirmed() {
         (ExecutorAdminCommand::Drop(ParkedOperationSelection::All), "3"),
         (ExecutorAdminCommand::Retry(first()), "1 2 3"),
     ] {
-        let mut fixture = SchedulerFixture::new(config(OnFailure::Park), "aa");
+        let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Park), "aa");
         assert_eq!(
             fixture.respond(9, failing(&[1], DeliveryFailure::permanent("400"))),
             "1"
         );
         fixture.unconfirmed(command).unwrap();
-        fixture.log = SchedulerFixture::new(config(OnFailure::Park), "aaab").log;
-        fixture.handle(SchedulerEvent::Committed(fixture.log[2..].to_vec()));
+        fixture.log = DeliverySchedulerFixture::new(config(OnFailure::Park), "aaab").log;
+        fixture.handle(DeliverySchedulerEvent::Committed(fixture.log[2..].to_vec()));
         assert_eq!(fixture.respond(9, works()), "4");
         fixture.confirm();
         assert_eq!(fixture.respond(9, works()), expected);
@@ -390,7 +390,7 @@ fn all_subjects_wait_until_a_skip_is_confirmed() {
         DeliveryFailure::permanent("400"),
         DeliveryFailure::transient("500"),
     ] {
-        let mut fixture = SchedulerFixture::new(config(OnFailure::Stop), "abc");
+        let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Stop), "abc");
         assert_eq!(fixture.respond(1, failing(&[1], failed)), "1");
         assert_eq!(
             fixture.unconfirmed(ExecutorAdminCommand::Skip(OperationIndex(1))),
@@ -405,7 +405,7 @@ fn all_subjects_wait_until_a_skip_is_confirmed() {
 
 #[test]
 fn stubs_count_as_executed_without_an_attempt() {
-    let mut fixture = SchedulerFixture::new(config(OnFailure::Park), "AaAbB");
+    let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Park), "AaAbB");
     assert_eq!(fixture.executed, 1);
     assert_eq!(fixture.respond(9, works()), "2 4");
     assert_eq!(fixture.executed, 5);
@@ -413,7 +413,7 @@ fn stubs_count_as_executed_without_an_attempt() {
 
 #[test]
 fn a_stub_is_not_parked_behind_its_subject() {
-    let mut fixture = SchedulerFixture::new(config(OnFailure::Park), "aAab");
+    let mut fixture = DeliverySchedulerFixture::new(config(OnFailure::Park), "aAab");
     assert_eq!(
         fixture.respond(9, failing(&[1], DeliveryFailure::permanent("400"))),
         "1 4"

@@ -6,7 +6,7 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
-use super::config::SchedulerConfig;
+use super::config::DeliverySchedulerConfig;
 
 /// Admits operations as far as execution may run ahead, and moves the executed index.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl ExecutionWindow {
     }
 
     /// The next operation, if it fits.
-    pub(super) fn admit(&mut self, config: &SchedulerConfig) -> Option<LogOperation> {
+    pub(super) fn admit(&mut self, config: &DeliverySchedulerConfig) -> Option<LogOperation> {
         let weight = self.outside.front()?.weight();
         let fits = self.admitted.len() < config.window && self.bytes + weight <= config.window_bytes;
         plant!(WindowIgnored, let fits = true);

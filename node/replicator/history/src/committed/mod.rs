@@ -49,12 +49,12 @@ pub trait CommittedLog: Debug + Send + Sync {
     fn first_with_attributes(&self) -> OperationIndex;
 
     /// Where the log comes from.
-    fn origin(&self) -> LogOrigin;
+    fn origin(&self) -> LogClusterLineage;
 }
 
 /// The origin of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogOrigin {
+pub struct LogClusterLineage {
     /// The cluster, once it is known.
     pub cluster: Option<ClusterId>,
     /// The cluster from which it was recovered.

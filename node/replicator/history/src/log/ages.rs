@@ -21,7 +21,7 @@ const TIMES_PER_AGE: u32 = 32;
 
 /// All operations up to `index` were committed by this time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CommitTime {
+pub(crate) struct CommitTimeIndexEntry {
     pub(crate) index: OperationIndex,
     /// Milliseconds since 1970, by a clock that never goes back.
     pub(crate) millis: u64,
@@ -29,9 +29,9 @@ pub(crate) struct CommitTime {
 
 /// Records in order of both index and time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct CommitTimes(Vec<CommitTime>);
+pub struct CommitTimeIndex(Vec<CommitTimeIndexEntry>);
 
-impl CommitTimes {
+impl CommitTimeIndex {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -51,7 +51,7 @@ impl CommitTimes {
         let count = usize::from(from.try_get_u8().map_err(short)?);
         let mut times = Vec::with_capacity(count.min(TIMES_MAX));
         for _ in 0..count {
-            times.push(CommitTime {
+            times.push(CommitTimeIndexEntry {
                 index: OperationIndex(from.try_get_u64_le().map_err(short)?),
                 millis: from.try_get_u64_le().map_err(short)?,
             });
@@ -83,7 +83,7 @@ impl CommitTimes {
 /// The records, and the clock for them.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionAgeTracker {
-    times: Arc<CommitTimes>,
+    times: Arc<CommitTimeIndex>,
     /// The latest time so far. It never decreases.
     latest: u64,
     /// How far the clock was set back and has not caught up.
@@ -93,7 +93,7 @@ pub(crate) struct RetentionAgeTracker {
 }
 
 impl RetentionAgeTracker {
-    pub(crate) fn new(times: Arc<CommitTimes>) -> Self {
+    pub(crate) fn new(times: Arc<CommitTimeIndex>) -> Self {
         Self {
             latest: times.0.last().map_or(0, |last| last.millis),
             times,
@@ -102,7 +102,7 @@ impl RetentionAgeTracker {
     }
 
     /// The records, to be written with the state.
-    pub(crate) fn times(&self) -> Arc<CommitTimes> {
+    pub(crate) fn times(&self) -> Arc<CommitTimeIndex> {
         Arc::clone(&self.times)
     }
 
@@ -133,7 +133,7 @@ impl RetentionAgeTracker {
     ) {
         let now = self.time(clock);
         let age = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
-        let is_aged = |time: &CommitTime| now - time.millis.min(now) >= age;
+        let is_aged = |time: &CommitTimeIndexEntry| now - time.millis.min(now) >= age;
         let times = &self.times.0;
         // Of the records older than the limit, only the last matters.
         let aged = times.iter().take_while(|time| is_aged(time)).count();
@@ -148,7 +148,7 @@ impl RetentionAgeTracker {
             times.0.drain(..needless);
             if is_due {
                 times.make_room();
-                times.0.push(CommitTime {
+                times.0.push(CommitTimeIndexEntry {
                     index: commit,
                     millis: now,
                 });
@@ -187,11 +187,11 @@ mod tests {
             .collect()
     }
 
-    fn commit_times(times: &[(u64, u64)]) -> CommitTimes {
-        CommitTimes(
+    fn commit_times(times: &[(u64, u64)]) -> CommitTimeIndex {
+        CommitTimeIndex(
             times
                 .iter()
-                .map(|&(index, millis)| CommitTime {
+                .map(|&(index, millis)| CommitTimeIndexEntry {
                     index: OperationIndex(index),
                     millis,
                 })
@@ -319,13 +319,13 @@ mod tests {
             commit_times(times).encode(&mut bytes);
             let mut bytes = Bytes::from(bytes);
             let whole = bytes.clone();
-            let decoded = CommitTimes::decode(&mut bytes, OperationIndex(100));
+            let decoded = CommitTimeIndex::decode(&mut bytes, OperationIndex(100));
             assert_eq!(decoded.is_ok(), is_taken, "{times:?}");
             if let Ok(decoded) = decoded {
                 assert_eq!(decoded, commit_times(times));
                 for length in 0..whole.len() {
                     assert!(
-                        CommitTimes::decode(&mut whole.slice(..length), OperationIndex(100)).is_err(),
+                        CommitTimeIndex::decode(&mut whole.slice(..length), OperationIndex(100)).is_err(),
                         "{length} bytes"
                     );
                 }

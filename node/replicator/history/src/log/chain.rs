@@ -6,14 +6,14 @@ use raftlog_time::UnixMicros;
 
 /// A position in the log, with everything that the next operation is checked against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct TimedPosition {
+pub struct TimestampedLogPosition {
     /// The operation.
     pub position: OperationPosition,
     /// The time of the operation; 0 if it has none, or if only its position is known.
     pub time: UnixMicros,
 }
 
-impl TimedPosition {
+impl TimestampedLogPosition {
     pub(crate) fn of(operation: &LogOperation) -> Self {
         let time = operation.attributes.as_ref().map(|attributes| attributes.time);
         Self {
@@ -45,7 +45,7 @@ impl TimedPosition {
     }
 }
 
-impl From<OperationPosition> for TimedPosition {
+impl From<OperationPosition> for TimestampedLogPosition {
     fn from(position: OperationPosition) -> Self {
         Self {
             position,

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::Wal;
 
-use super::ages::{CommitTimes, RetentionAgeTracker};
+use super::ages::{CommitTimeIndex, RetentionAgeTracker};
 use super::chunks::ChunkStore;
 use super::record::OperationRecord;
-use super::retention::{self, LogSize};
-use crate::config::LogConfig;
+use super::retention::{self, LogRetentionInputs};
+use crate::config::ReplicatorLogConfig;
 
 /// Decides how much of the log is dropped.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub struct LogCompactionState {
 }
 
 impl LogCompactionState {
-    pub(super) fn new(ages: Arc<CommitTimes>, volume_bytes: u64) -> Self {
+    pub(super) fn new(ages: Arc<CommitTimeIndex>, volume_bytes: u64) -> Self {
         Self {
             ages: RetentionAgeTracker::new(ages),
             volume_bytes,
@@ -60,9 +60,14 @@ impl LogCompactionState {
         self.room_bytes = retention::room_bytes(self.volume_bytes, log_bytes, free_bytes);
     }
 
-    pub(super) fn log_size(&self, config: &LogConfig, commit: OperationIndex, disk_full: bool) -> LogSize {
+    pub(super) fn log_size(
+        &self,
+        config: &ReplicatorLogConfig,
+        commit: OperationIndex,
+        disk_full: bool,
+    ) -> LogRetentionInputs {
         let default_bytes = retention::default_bytes(self.volume_bytes);
-        LogSize {
+        LogRetentionInputs {
             commit,
             expired_through: self.ages.expired_through(),
             trailing_bytes: config.trailing_bytes.unwrap_or(default_bytes),
@@ -77,7 +82,7 @@ impl LogCompactionState {
         &mut self,
         wal: &mut Wal<OperationRecord>,
         chunks: &ChunkStore,
-        config: &LogConfig,
+        config: &ReplicatorLogConfig,
         executed: OperationIndex,
         commit: OperationIndex,
         disk_full: bool,

@@ -14,10 +14,10 @@ use super::erasure::audit::{InspectedChunk, inspect};
 
 /// Work on a chunk.
 #[derive(Debug)]
-pub struct CompressionJob(pub(super) CompressionJobKind);
+pub struct ChunkCompressionJob(pub(super) ChunkCompressionJobKind);
 
 #[derive(Debug)]
-pub(super) enum CompressionJobKind {
+pub(super) enum ChunkCompressionJobKind {
     /// Add as many of these operations as fit.
     Add(Box<ChunkBuilder>, Vec<LogOperation>),
     /// Complete the chunk for this owner.
@@ -37,12 +37,12 @@ pub(super) enum CompressionJobKind {
     },
 }
 
-/// The result of a [`CompressionJob`], for [`ReplicatorLog::compressed`](super::ReplicatorLog::compressed).
+/// The result of a [`ChunkCompressionJob`], for [`ReplicatorLog::compressed`](super::ReplicatorLog::compressed).
 #[derive(Debug)]
-pub struct CompressionResult(pub(super) Result<CompressionOutput, ChunkCorruption>);
+pub struct ChunkCompressionResult(pub(super) Result<ChunkCompressionOutput, ChunkCorruption>);
 
 #[derive(Debug)]
-pub(super) enum CompressionOutput {
+pub(super) enum ChunkCompressionOutput {
     Open(Box<ChunkBuilder>),
     Complete(UnwrittenChunk),
     Rewritten(ChunkRange, Result<Option<Bytes>, ChunkFileError>),
@@ -57,27 +57,27 @@ pub(super) struct UnwrittenChunk {
     bytes: Bytes,
 }
 
-impl CompressionJob {
+impl ChunkCompressionJob {
     /// Does the work, which takes some milliseconds.
-    pub fn run(self) -> CompressionResult {
-        CompressionResult(match self.0 {
-            CompressionJobKind::Add(builder, operations) => add(builder, operations),
-            CompressionJobKind::Finish(builder, owner) => {
-                UnwrittenChunk::of(*builder, owner).map(CompressionOutput::Complete)
+    pub fn run(self) -> ChunkCompressionResult {
+        ChunkCompressionResult(match self.0 {
+            ChunkCompressionJobKind::Add(builder, operations) => add(builder, operations),
+            ChunkCompressionJobKind::Finish(builder, owner) => {
+                UnwrittenChunk::of(*builder, owner).map(ChunkCompressionOutput::Complete)
             }
-            CompressionJobKind::Rewrite { chunk, bytes, mask } => {
+            ChunkCompressionJobKind::Rewrite { chunk, bytes, mask } => {
                 let rewritten = raftlog_chunk::rewrite(&bytes, &mask);
-                Ok(CompressionOutput::Rewritten(
+                Ok(ChunkCompressionOutput::Rewritten(
                     chunk,
                     rewritten.map_err(ChunkFileError::from),
                 ))
             }
-            CompressionJobKind::Inspect {
+            ChunkCompressionJobKind::Inspect {
                 chunk,
                 owner,
                 bytes,
                 mask,
-            } => Ok(CompressionOutput::Inspected(
+            } => Ok(ChunkCompressionOutput::Inspected(
                 chunk,
                 inspect(chunk, owner, &bytes, &mask),
             )),
@@ -88,7 +88,7 @@ impl CompressionJob {
     pub fn is_erasure(&self) -> bool {
         matches!(
             self.0,
-            CompressionJobKind::Rewrite { .. } | CompressionJobKind::Inspect { .. }
+            ChunkCompressionJobKind::Rewrite { .. } | ChunkCompressionJobKind::Inspect { .. }
         )
     }
 }
@@ -96,14 +96,14 @@ impl CompressionJob {
 fn add(
     mut builder: Box<ChunkBuilder>,
     operations: Vec<LogOperation>,
-) -> Result<CompressionOutput, ChunkCorruption> {
+) -> Result<ChunkCompressionOutput, ChunkCorruption> {
     for operation in operations {
         if builder.is_full() {
             break;
         }
         builder.push(operation)?;
     }
-    Ok(CompressionOutput::Open(builder))
+    Ok(ChunkCompressionOutput::Open(builder))
 }
 
 impl UnwrittenChunk {

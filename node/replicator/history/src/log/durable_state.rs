@@ -9,7 +9,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_time::UnixMicros;
 
-use crate::log::ages::CommitTimes;
+use crate::log::ages::CommitTimeIndex;
 
 /// The state in every write to the log. No position in it is beyond the operations that were written before or
 /// with it, except after a restored snapshot: then all three positions are that of the snapshot, and the log
@@ -27,7 +27,7 @@ pub struct ReplicatorDurableState {
     /// The last executed operation.
     pub executed: OperationPosition,
     /// Records of the age of operations; empty without an age limit.
-    pub ages: Arc<CommitTimes>,
+    pub ages: Arc<CommitTimeIndex>,
     /// The execution mark, which the glossary calls the progress mark: the last operation that the replicators of leaders have
     /// executed. It is absent if every replicator executes.
     pub mark: Option<OperationPosition>,
@@ -226,9 +226,9 @@ impl ReplicatorDurableState {
             _ => None,
         };
         let ages = if version >= VERSION_WITHOUT_MARK {
-            CommitTimes::decode(&mut from, commit.index)?
+            CommitTimeIndex::decode(&mut from, commit.index)?
         } else {
-            CommitTimes::default()
+            CommitTimeIndex::default()
         };
         let state = Self {
             cluster,
@@ -266,7 +266,7 @@ mod tests {
         }
     }
 
-    fn state(ages: Arc<CommitTimes>) -> ReplicatorDurableState {
+    fn state(ages: Arc<CommitTimeIndex>) -> ReplicatorDurableState {
         ReplicatorDurableState {
             cluster: ClusterId::new(5),
             member: None,
@@ -278,7 +278,7 @@ mod tests {
         }
     }
 
-    fn commit_times() -> Arc<CommitTimes> {
+    fn commit_times() -> Arc<CommitTimeIndex> {
         let mut ages = RetentionAgeTracker::default();
         ages.tick(
             1_000,

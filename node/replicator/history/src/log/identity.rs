@@ -6,14 +6,14 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 
-use crate::effect::{LogEffect, LogEffectSink};
+use crate::effect::{ReplicatorLogEffect, ReplicatorLogEffectSink};
 
 /// ID of the operation that writes the identity file. Those of the log count from 1.
 pub const STORE_IDENTITY: DiskOpId = DiskOpId(u64::MAX);
 
 /// The cluster and the member that the data directory belongs to.
 #[derive(Debug)]
-pub struct NodePairing {
+pub struct ReplicatorNodeBinding {
     /// Absent until the replicator has met a node. It changes only to a cluster that was recovered from it.
     cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
@@ -22,7 +22,7 @@ pub struct NodePairing {
     storing: Option<DataDirectoryIdentity>,
 }
 
-impl NodePairing {
+impl ReplicatorNodeBinding {
     pub(super) fn new(stored: DataDirectoryIdentity) -> Self {
         Self {
             cluster: stored.cluster,
@@ -54,14 +54,14 @@ impl NodePairing {
     }
 
     /// A batch of the log is on disk, so the identity file may record that there is a log.
-    pub fn store(&mut self, effects: &mut dyn LogEffectSink) {
+    pub fn store(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let wanted = DataDirectoryIdentity {
             cluster: self.cluster,
             paired: self.member,
             ..self.stored.clone()
         };
         if self.is_idle() && wanted != self.stored {
-            effects.push(LogEffect::Disk(STORE_IDENTITY, wanted.store()));
+            effects.push(ReplicatorLogEffect::Disk(STORE_IDENTITY, wanted.store()));
             self.storing = Some(wanted);
         }
     }

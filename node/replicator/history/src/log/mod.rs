@@ -29,15 +29,15 @@ use raftlog_storage::{
 };
 use raftlog_time::UnixMicros;
 
-use super::config::LogConfig;
-use super::effect::{LogEffect, LogEvent, LogNotice};
-use crate::effect::LogEffectSink;
-use chain::TimedPosition;
+use super::config::ReplicatorLogConfig;
+use super::effect::{LogStorageNotice, ReplicatorLogDiskEvent, ReplicatorLogEffect};
+use crate::effect::ReplicatorLogEffectSink;
+use chain::TimestampedLogPosition;
 use chunks::{ChunkStore, ScrubSchedule};
 use compaction::LogCompactionState;
 use durable_state::{ReplicatorDurableState, SealedHistoryState};
 use erasure::{AUDIT_CHUNK, ERASE_CHUNK, LogErasureState};
-use reader::LogReadView;
+use reader::ReplicatorLogReader;
 use reading::PendingDiskReads;
 use record::OperationRecord;
 use request::DiskReadPurpose;
@@ -48,7 +48,7 @@ use writing::WalWriteState;
 
 /// The time between two calls of [`ReplicatorLog::check_chunks`].
 pub const CHUNK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The default of [`LogConfig::unexecuted_bytes_max`], in segments.
+/// The default of [`ReplicatorLogConfig::unexecuted_bytes_max`], in segments.
 const UNEXECUTED_SEGMENTS: u64 = 3;
 /// A failed write or read of a chunk is repeated at every tenth wake-up, which is once a second by default.
 const WAKES_PER_RETRY: u64 = 10;
@@ -57,7 +57,7 @@ const WAKES_PER_RETRY: u64 = 10;
 /// `durable base ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
 #[derive(Debug)]
 pub struct ReplicatorLog {
-    config: LogConfig,
+    config: ReplicatorLogConfig,
     wal: Wal<OperationRecord>,
     chunks: ChunkStore,
     /// Present once sealing is permitted. Only its end and its promise are current: `chunks` and `erasures` have the rest.
@@ -90,7 +90,7 @@ pub struct ReplicatorLog {
 
 impl ReplicatorLog {
     fn recovered(
-        config: LogConfig,
+        config: ReplicatorLogConfig,
         mut wal: Wal<OperationRecord>,
         chunks: ChunkStore,
         tail: LogTail,
@@ -195,7 +195,7 @@ impl ReplicatorLog {
     }
 
     /// Like [`ReplicatorLog::position`], with the time.
-    pub fn timed_position(&self, index: OperationIndex) -> Option<&TimedPosition> {
+    pub fn timed_position(&self, index: OperationIndex) -> Option<&TimestampedLogPosition> {
         self.tail.timed_position(index)
     }
 
@@ -337,8 +337,8 @@ impl ReplicatorLog {
     }
 
     /// A view that cannot change the log.
-    pub fn reader(&mut self) -> LogReadView<'_> {
-        LogReadView(self)
+    pub fn reader(&mut self) -> ReplicatorLogReader<'_> {
+        ReplicatorLogReader(self)
     }
 
     /// Whether a snapshot is being written that replaces the log.
@@ -352,7 +352,7 @@ impl ReplicatorLog {
         waiting_bytes < self.config.unpersisted_bytes_max && !self.is_installing()
     }
 
-    /// Whether the operations after `executed` exceed [`LogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
+    /// Whether the operations after `executed` exceed [`ReplicatorLogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
     pub fn exceeds_unexecuted_limit(&self, executed: OperationIndex) -> bool {
         let segment = self.wal.segment_bytes();
         let bytes_max = self
@@ -379,14 +379,14 @@ impl ReplicatorLog {
     }
 
     /// Truncates the log from `from` on, which must be above the commit index.
-    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn LogEffectSink) {
+    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn ReplicatorLogEffectSink) {
         if from > self.last().index {
             return;
         }
         let dropped = self.tail.truncate(from);
         self.writing.truncated(from, &dropped);
         self.erasures.pending.truncate(from);
-        effects.push(LogEffect::Notice(LogNotice::Truncated {
+        effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Truncated {
             node: self.config.node,
             from,
         }));
@@ -403,9 +403,9 @@ impl ReplicatorLog {
     }
 
     /// Forgets the positions before the commit index, and reports that index.
-    pub fn finish_commit(&mut self, effects: &mut dyn LogEffectSink) {
+    pub fn finish_commit(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         self.tail.forget_positions_below(self.commit.index);
-        effects.push(LogEffect::Committed {
+        effects.push(ReplicatorLogEffect::Committed {
             commit: self.commit.index,
             total: self.last().index,
         });
@@ -433,7 +433,7 @@ impl ReplicatorLog {
         &mut self,
         state: &ReplicatorDurableState,
         is_urgent: bool,
-        effects: &mut dyn LogEffectSink,
+        effects: &mut dyn ReplicatorLogEffectSink,
     ) {
         // The next chunk waits for the state with the previous one.
         let delays_sealing = matches!(self.sealing, ChunkSealingState::ToStore(_)) && self.writing.is_idle();
@@ -449,7 +449,7 @@ impl ReplicatorLog {
 
     /// Asks to be woken when a delayed write is due, or the next attempt on a full disk. The caller uses the timer of the log for
     /// writes of its own, so `is_disk_full` says whether those have found the disk full.
-    pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn LogEffectSink) {
+    pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn ReplicatorLogEffectSink) {
         let delay = if is_disk_full {
             self.config.full_disk_delay
         } else {
@@ -459,7 +459,7 @@ impl ReplicatorLog {
     }
 
     /// Notes that the delay that the log has asked for has passed. If the disk is full, the write is tried again.
-    pub fn woken(&mut self) -> Vec<LogEvent> {
+    pub fn woken(&mut self) -> Vec<ReplicatorLogDiskEvent> {
         self.writing.woken();
         self.wakes += 1;
         let mut events = Vec::new();
@@ -478,7 +478,7 @@ impl ReplicatorLog {
         events
     }
 
-    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk. Those in the sealing debt stay too, so
+    /// Shrinks the operations in memory to [`ReplicatorLogConfig::cache_bytes`], as far as they are on disk. Those in the sealing debt stay too, so
     /// that sealing need not read them back.
     pub fn evict(&mut self) {
         self.tail.evict(
@@ -488,21 +488,21 @@ impl ReplicatorLog {
     }
 
     /// Returns the disk operations that earlier calls have queued.
-    pub fn start_disk_operations(&mut self, effects: &mut dyn LogEffectSink) {
+    pub fn start_disk_operations(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         // A start has to find every pending erasure.
         if self.config.retain_all && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
             self.wal.checkpoint(self.writing.durable_commit());
         }
         self.wal.verify_in_background();
         while let Some((id, op)) = self.wal.next_op() {
-            effects.push(LogEffect::Disk(id, op));
+            effects.push(ReplicatorLogEffect::Disk(id, op));
         }
         self.chunks.store_manifest_when_due();
         for (id, op) in std::mem::take(&mut self.chunks.ops) {
-            effects.push(LogEffect::Disk(id, op));
+            effects.push(ReplicatorLogEffect::Disk(id, op));
         }
         for damaged in std::mem::take(&mut self.chunks.findings) {
-            effects.push(LogEffect::Notice(LogNotice::Damaged {
+            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Damaged {
                 node: self.config.node,
                 damaged,
             }));
@@ -514,7 +514,7 @@ impl ReplicatorLog {
         &mut self,
         id: DiskOpId,
         outcome: Result<DiskOpOutcome, DiskError>,
-    ) -> Result<Vec<LogEvent>, FatalStorageError> {
+    ) -> Result<Vec<ReplicatorLogDiskEvent>, FatalStorageError> {
         if id == STORE_CHUNK {
             self.chunk_stored(outcome)?;
             return Ok(Vec::new());
@@ -542,20 +542,20 @@ impl ReplicatorLog {
         Ok(events.filter_map(|event| self.wal_event(event)).collect())
     }
 
-    fn wal_event(&mut self, event: WalEvent<OperationRecord>) -> Option<LogEvent> {
+    fn wal_event(&mut self, event: WalEvent<OperationRecord>) -> Option<ReplicatorLogDiskEvent> {
         match event {
-            WalEvent::Persisted(ticket) => Some(LogEvent::Persisted(ticket)),
+            WalEvent::Persisted(ticket) => Some(ReplicatorLogDiskEvent::Persisted(ticket)),
             WalEvent::Read { id, records } => self.segment_read(id, records),
-            WalEvent::Full(is_full) => Some(LogEvent::DiskFull(is_full)),
+            WalEvent::Full(is_full) => Some(ReplicatorLogDiskEvent::DiskFull(is_full)),
             // The repair was requested at the start, and nothing waits for it.
             WalEvent::Repaired => None,
         }
     }
 
     /// The disk is full, or has free space again.
-    pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn LogEffectSink) {
+    pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn ReplicatorLogEffectSink) {
         self.writing.set_disk_full(full);
-        effects.push(LogEffect::Notice(LogNotice::DiskFull {
+        effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::DiskFull {
             node: self.config.node,
             full,
         }));
@@ -565,7 +565,7 @@ impl ReplicatorLog {
     pub fn persisted(
         &mut self,
         ticket: WalAppendTicket,
-        effects: &mut dyn LogEffectSink,
+        effects: &mut dyn ReplicatorLogEffectSink,
     ) -> Option<OperationPosition> {
         let node = self.config.node;
         let dropped_before = self.dropped();
@@ -573,7 +573,10 @@ impl ReplicatorLog {
         self.remove_obsolete_files();
         if self.dropped() > dropped_before {
             let first = self.first_index();
-            effects.push(LogEffect::Notice(LogNotice::Compacted { node, first }));
+            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Compacted {
+                node,
+                first,
+            }));
         }
 
         let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
@@ -586,7 +589,10 @@ impl ReplicatorLog {
         self.base_continues = false;
         self.writing.restored(state);
         self.remove_obsolete_files();
-        effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
+        effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Restored {
+            node,
+            index,
+        }));
         self.finish_commit(effects);
         Some(position)
     }
@@ -616,7 +622,7 @@ impl ReplicatorLog {
         &mut self,
         position: OperationPosition,
         state: &ReplicatorDurableState,
-        effects: &mut dyn LogEffectSink,
+        effects: &mut dyn ReplicatorLogEffectSink,
     ) {
         self.truncate(self.commit.index + 1, effects);
         let state = ReplicatorDurableState {

@@ -8,9 +8,9 @@ use super::request::{DiskReadPurpose, DiskReadRequest};
 
 /// A view of the log. Only committed operations are read from disk, so they are still valid when they arrive;
 /// but the log may have been compacted meanwhile.
-pub struct LogReadView<'a>(pub(super) &'a mut ReplicatorLog);
+pub struct ReplicatorLogReader<'a>(pub(super) &'a mut ReplicatorLog);
 
-impl LogReadView<'_> {
+impl ReplicatorLogReader<'_> {
     /// The log may begin after this index.
     pub fn base(&self) -> OperationIndex {
         self.0.base.index
@@ -31,7 +31,7 @@ impl LogReadView<'_> {
         self.0.tail.last().index
     }
 
-    /// See [`LogConfig::write_bytes`](crate::LogConfig::write_bytes).
+    /// See [`ReplicatorLogConfig::write_bytes`](crate::ReplicatorLogConfig::write_bytes).
     pub fn write_bytes(&self) -> usize {
         self.0.config.write_bytes
     }

@@ -8,7 +8,7 @@ use super::ReplicatorLog;
 use super::chunks::CompletedChunkRead;
 use super::record::OperationRecord;
 use super::request::{DiskReadPurpose, DiskReadRequest};
-use crate::effect::LogEvent;
+use crate::effect::ReplicatorLogDiskEvent;
 
 /// Reads in progress. There is at most one for each [`DiskReadPurpose`].
 #[derive(Debug, Default)]
@@ -47,7 +47,11 @@ impl ReplicatorLog {
         operations
     }
 
-    pub(super) fn segment_read(&mut self, id: u64, records: Vec<OperationRecord>) -> Option<LogEvent> {
+    pub(super) fn segment_read(
+        &mut self,
+        id: u64,
+        records: Vec<OperationRecord>,
+    ) -> Option<ReplicatorLogDiskEvent> {
         let read = self
             .reading
             .of_segments
@@ -63,12 +67,17 @@ impl ReplicatorLog {
         self.finish_read((read, Ok(operations(records))))
     }
 
-    pub(super) fn finish_read(&mut self, (read, result): CompletedChunkRead) -> Option<LogEvent> {
+    pub(super) fn finish_read(
+        &mut self,
+        (read, result): CompletedChunkRead,
+    ) -> Option<ReplicatorLogDiskEvent> {
         match (read.purpose, result.map(|operations| self.masked(operations))) {
             (None, result) => self.seal_backlog(result.expect("unsealed operations are in no chunk")),
-            (Some(purpose), Ok(operations)) => return Some(LogEvent::Read(purpose, operations)),
+            (Some(purpose), Ok(operations)) => {
+                return Some(ReplicatorLogDiskEvent::Read(purpose, operations));
+            }
             (Some(DiskReadPurpose::Fetch(fetch)), Err(damaged)) => {
-                return Some(LogEvent::FetchFailed(fetch, damaged));
+                return Some(ReplicatorLogDiskEvent::FetchFailed(fetch, damaged));
             }
             // The next compaction ends with another chunk.
             (Some(DiskReadPurpose::Compaction), Err(_)) => self.compaction.read_back(),
@@ -77,7 +86,7 @@ impl ReplicatorLog {
         None
     }
 
-    pub(super) fn repeat_stalled_reads(&mut self, events: &mut Vec<LogEvent>) {
+    pub(super) fn repeat_stalled_reads(&mut self, events: &mut Vec<ReplicatorLogDiskEvent>) {
         for read in std::mem::take(&mut self.reading.stalled) {
             if let Some(operations) = self.read(read) {
                 events.extend(self.finish_read((read, Ok(operations))));

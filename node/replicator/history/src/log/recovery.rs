@@ -10,13 +10,13 @@ use raftlog_storage::{
     DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalOptions, WalReplayItem,
 };
 
-use crate::config::LogConfig;
+use crate::config::ReplicatorLogConfig;
 use crate::log::ReplicatorLog;
-use crate::log::chain::TimedPosition;
+use crate::log::chain::TimestampedLogPosition;
 use crate::log::chunks::ChunkStore;
 use crate::log::durable_state::ReplicatorDurableState;
 use crate::log::erasure::PendingErasures;
-use crate::log::identity::NodePairing;
+use crate::log::identity::ReplicatorNodeBinding;
 use crate::log::record::OperationRecord;
 use crate::log::tail::LogTail;
 
@@ -29,7 +29,7 @@ use crate::log::tail::LogTail;
 struct LogRecoveryState {
     /// Consecutive positions, from the commit index on. Before that is known, from the position before the first
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
-    positions: VecDeque<TimedPosition>,
+    positions: VecDeque<TimestampedLogPosition>,
     /// The first record, until the position before it is known.
     unverified_first: Option<LogOperation>,
     erasures: PendingErasures,
@@ -38,10 +38,10 @@ struct LogRecoveryState {
 
 /// Returns the contents of the data directory, and the last state in its log.
 pub fn open(
-    config: &LogConfig,
+    config: &ReplicatorLogConfig,
     disk: &mut dyn DiskBackend,
     random: &mut dyn rand::Rng,
-) -> Result<(NodePairing, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
+) -> Result<(ReplicatorNodeBinding, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
     let directory = disk.directory();
     let found = DataDirectoryIdentity::load(disk)?;
     if let Some(identity) = &found {
@@ -86,7 +86,7 @@ pub fn open(
     let chunks = ChunkStore::open(disk, owner, &state)?;
     let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
     log.recover_erasures(erasures);
-    Ok((NodePairing::new(identity), log, state))
+    Ok((ReplicatorNodeBinding::new(identity), log, state))
 }
 
 impl LogRecoveryState {
@@ -143,19 +143,19 @@ impl LogRecoveryState {
         if self.positions.is_empty() {
             self.positions.extend(previous);
         }
-        self.positions.push_back(TimedPosition::of(operation));
+        self.positions.push_back(TimestampedLogPosition::of(operation));
         self.erasures.note(operation);
         Ok(())
     }
 
     /// The position before `index`, if the state contains it.
-    fn position_before(&self, index: OperationIndex) -> Option<TimedPosition> {
-        let commit = TimedPosition {
+    fn position_before(&self, index: OperationIndex) -> Option<TimestampedLogPosition> {
+        let commit = TimestampedLogPosition {
             position: self.state.commit,
             time: self.state.commit_time,
         };
         let known = [
-            TimedPosition::default(),
+            TimestampedLogPosition::default(),
             commit,
             self.state.before_segments().into(),
         ];
@@ -211,7 +211,8 @@ impl LogRecoveryState {
         {
             check_continuity(first, previous)?;
             // The position of the first record may be gone already, if later operations were committed.
-            let adjoins = |first: &TimedPosition| first.position.index == previous.position.index + 1;
+            let adjoins =
+                |first: &TimestampedLogPosition| first.position.index == previous.position.index + 1;
             if self.positions.front().is_some_and(adjoins) {
                 self.positions.push_front(previous);
             }
@@ -300,7 +301,7 @@ impl LogRecoveryState {
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn check_continuity(operation: &LogOperation, timed: TimedPosition) -> anyhow::Result<()> {
+fn check_continuity(operation: &LogOperation, timed: TimestampedLogPosition) -> anyhow::Result<()> {
     let previous = timed.position;
     if previous.index.checked_add(1) != Some(operation.index) {
         bail!(

@@ -25,7 +25,7 @@ const TICK_MIN: Duration = Duration::from_millis(100);
 const TICK_MAX: Duration = Duration::from_secs(10);
 
 /// Limits for the log that is kept for clients that watch. Without any limit,
-/// [`LogConfig::trailing_bytes`](crate::LogConfig::trailing_bytes) applies.
+/// [`ReplicatorLogConfig::trailing_bytes`](crate::ReplicatorLogConfig::trailing_bytes) applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RetentionLimits {
     /// Maximum number of committed operations.
@@ -48,7 +48,7 @@ impl RetentionLimits {
     }
 
     /// The part of a log that may be dropped.
-    pub(crate) fn allowance(&self, log: &LogSize) -> CompactionAllowance {
+    pub(crate) fn allowance(&self, log: &LogRetentionInputs) -> LogCompactionBounds {
         let beyond = |operations| log.commit.saturating_sub(operations);
         let through = self
             .operations
@@ -59,7 +59,7 @@ impl RetentionLimits {
         } else {
             Some(log.trailing_bytes)
         };
-        CompactionAllowance {
+        LogCompactionBounds {
             through,
             keep_bytes: limit.unwrap_or(u64::MAX),
             room_bytes: if log.disk_full { 0 } else { log.room_bytes },
@@ -68,7 +68,7 @@ impl RetentionLimits {
 
     /// How near an operation is to the first limit that it will reach, from 0 to 1. The volume is always such a limit.
     #[expect(clippy::cast_precision_loss, reason = "a ratio needs few digits")]
-    pub(crate) fn used(&self, log: &LogSize, distance: DistanceFromTail) -> f64 {
+    pub(crate) fn used(&self, log: &LogRetentionInputs, distance: DistanceFromTail) -> f64 {
         let ratio = |used: f64, limit: f64| if used < limit { used / limit } else { 1.0 };
         let allowance = self.allowance(log);
         let bytes_max = allowance.keep_bytes.min(allowance.room_bytes);
@@ -114,7 +114,7 @@ pub(crate) fn room_bytes(volume_bytes: u64, log_bytes: u64, free_bytes: u64) -> 
 
 /// The size of a log, and the limits that do not depend on flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct LogSize {
+pub(crate) struct LogRetentionInputs {
     pub(crate) commit: OperationIndex,
     /// Operations up to here are older than the limit.
     pub(crate) expired_through: OperationIndex,
@@ -127,7 +127,7 @@ pub(crate) struct LogSize {
 
 /// Operations that may be dropped, unless they are needed. It is enough that one of the fields covers an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CompactionAllowance {
+pub(crate) struct LogCompactionBounds {
     /// Operations up to this index.
     pub(crate) through: OperationIndex,
     /// Operations followed by at least this many bytes of the log.
@@ -140,7 +140,7 @@ pub(crate) struct CompactionAllowance {
 mod tests {
     use super::*;
 
-    const LOG: LogSize = LogSize {
+    const LOG: LogRetentionInputs = LogRetentionInputs {
         commit: OperationIndex(1000),
         expired_through: OperationIndex(0),
         trailing_bytes: 64,
@@ -185,7 +185,7 @@ mod tests {
             (
                 "age",
                 aged,
-                LogSize {
+                LogRetentionInputs {
                     expired_through: OperationIndex(70),
                     ..LOG
                 },
@@ -197,7 +197,7 @@ mod tests {
                     operations: Some(10),
                     ..aged
                 },
-                LogSize {
+                LogRetentionInputs {
                     expired_through: OperationIndex(70),
                     ..LOG
                 },
@@ -209,7 +209,7 @@ mod tests {
                     operations: Some(950),
                     ..aged
                 },
-                LogSize {
+                LogRetentionInputs {
                     expired_through: OperationIndex(70),
                     ..LOG
                 },
@@ -218,14 +218,14 @@ mod tests {
             (
                 "a full disk",
                 limits(Some(10), None),
-                LogSize {
+                LogRetentionInputs {
                     disk_full: true,
                     ..LOG
                 },
                 (990, all, 0),
             ),
         ] {
-            let expected = CompactionAllowance {
+            let expected = LogCompactionBounds {
                 through: OperationIndex(through),
                 keep_bytes,
                 room_bytes,
@@ -245,7 +245,7 @@ mod tests {
             age: Some(Duration::from_secs(12)),
             ..limits(Some(100), None)
         };
-        let full = LogSize {
+        let full = LogRetentionInputs {
             disk_full: true,
             ..LOG
         };

@@ -15,11 +15,12 @@ use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 
 use super::ReplicatorLog;
 use super::compression::{
-    CompressionJob, CompressionJobKind, CompressionOutput, CompressionResult, UnwrittenChunk,
+    ChunkCompressionJob, ChunkCompressionJobKind, ChunkCompressionOutput, ChunkCompressionResult,
+    UnwrittenChunk,
 };
 use super::durable_state::SealedHistoryState;
 use super::request::DiskReadRequest;
-use crate::effect::{LogEffect, LogEffectSink, LogNotice};
+use crate::effect::{LogStorageNotice, ReplicatorLogEffect, ReplicatorLogEffectSink};
 
 /// ID of the operation that writes a chunk. The two higher IDs are those of the identity file and of parked operations.
 pub(super) const STORE_CHUNK: DiskOpId = DiskOpId(u64::MAX - 2);
@@ -39,7 +40,7 @@ pub(super) enum ChunkSealingState {
     Open(Box<ChunkBuilder>),
     /// Its next operations are being read from the segments.
     Reading(Box<ChunkBuilder>),
-    ToCompress(CompressionJob),
+    ToCompress(ChunkCompressionJob),
     Compressing,
     ToStore(UnwrittenChunk),
     Storing(UnwrittenChunk),
@@ -53,7 +54,9 @@ impl ChunkSealingState {
             unreachable!("sealing waits for its read");
         };
         assert!(!operations.is_empty(), "unsealed operations are never dropped");
-        *self = Self::ToCompress(CompressionJob(CompressionJobKind::Add(builder, operations)));
+        *self = Self::ToCompress(ChunkCompressionJob(ChunkCompressionJobKind::Add(
+            builder, operations,
+        )));
     }
 
     pub(super) fn retry(&mut self) {
@@ -66,7 +69,7 @@ impl ChunkSealingState {
 impl ReplicatorLog {
     /// The cluster has the feature level for chunks. The promise to keep all operations begins if both processes have `retain_all`, and
     /// ends if neither has.
-    pub fn permit_sealing(&mut self, node_retains_all: bool, effects: &mut dyn LogEffectSink) {
+    pub fn permit_sealing(&mut self, node_retains_all: bool, effects: &mut dyn ReplicatorLogEffectSink) {
         if self.config.retain_all && self.sealed.is_none() {
             self.sealed = Some(SealedHistoryState::through(self.base));
             self.wal.use_short_segments(self.compaction.volume_bytes);
@@ -75,7 +78,7 @@ impl ReplicatorLog {
         if self.config.retain_all == node_retains_all {
             sealed.is_promised = node_retains_all;
         } else if sealed.is_promised && node_retains_all {
-            effects.push(LogEffect::Notice(LogNotice::PromiseHolds {
+            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::PromiseHolds {
                 node: self.config.node,
             }));
         }
@@ -120,7 +123,7 @@ impl ReplicatorLog {
     }
 
     /// Continues erasures and the next chunk as far as possible.
-    pub fn seal_when_due(&mut self, effects: &mut dyn LogEffectSink) {
+    pub fn seal_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let Some(sealed) = self.sealed.filter(|_| self.config.retain_all) else {
             return;
         };
@@ -143,11 +146,11 @@ impl ReplicatorLog {
         }
         self.sealing = match std::mem::take(&mut self.sealing) {
             ChunkSealingState::ToCompress(compression) => {
-                effects.push(LogEffect::Compress(compression));
+                effects.push(ReplicatorLogEffect::Compress(compression));
                 ChunkSealingState::Compressing
             }
             ChunkSealingState::ToStore(chunk) if is_recorded => {
-                effects.push(LogEffect::Disk(STORE_CHUNK, chunk.store()));
+                effects.push(ReplicatorLogEffect::Disk(STORE_CHUNK, chunk.store()));
                 ChunkSealingState::Storing(chunk)
             }
             unchanged => unchanged,
@@ -168,10 +171,9 @@ impl ReplicatorLog {
             .durable_commit()
             .min(barrier.map_or(OperationIndex::MAX, |erasure| erasure - 1));
         if self.is_complete(&builder) {
-            self.sealing = ChunkSealingState::ToCompress(CompressionJob(CompressionJobKind::Finish(
-                builder,
-                self.chunks.owner,
-            )));
+            self.sealing = ChunkSealingState::ToCompress(ChunkCompressionJob(
+                ChunkCompressionJobKind::Finish(builder, self.chunks.owner),
+            ));
         } else if first > last {
             self.sealing = ChunkSealingState::Open(builder);
             self.sealing_debt = 0;
@@ -234,16 +236,16 @@ impl ReplicatorLog {
             || last.since(before) >= self.config.chunk_operations.get()
     }
 
-    /// Takes the result of [`LogEffect::Compress`]. An error is fatal.
+    /// Takes the result of [`ReplicatorLogEffect::Compress`]. An error is fatal.
     pub fn compressed(
         &mut self,
-        CompressionResult(result): CompressionResult,
+        ChunkCompressionResult(result): ChunkCompressionResult,
     ) -> Result<(), ChunkCorruption> {
         match result? {
-            CompressionOutput::Open(builder) => self.sealing = ChunkSealingState::Open(builder),
-            CompressionOutput::Complete(chunk) => self.sealing = ChunkSealingState::ToStore(chunk),
-            CompressionOutput::Rewritten(chunk, result) => self.rewritten(chunk, result),
-            CompressionOutput::Inspected(chunk, result) => self.inspected(chunk, result),
+            ChunkCompressionOutput::Open(builder) => self.sealing = ChunkSealingState::Open(builder),
+            ChunkCompressionOutput::Complete(chunk) => self.sealing = ChunkSealingState::ToStore(chunk),
+            ChunkCompressionOutput::Rewritten(chunk, result) => self.rewritten(chunk, result),
+            ChunkCompressionOutput::Inspected(chunk, result) => self.inspected(chunk, result),
         }
         Ok(())
     }

@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
-use super::chain::TimedPosition;
+use super::chain::TimestampedLogPosition;
 
 /// The end of the log. Older operations are read back from disk.
 #[derive(Debug)]
 pub(super) struct LogTail {
     /// Consecutive and never empty. The first is the position of the commit index, or the position that the log
     /// begins after. The last is that of the last operation.
-    positions: VecDeque<TimedPosition>,
+    positions: VecDeque<TimestampedLogPosition>,
     /// Consecutive operations up to the last of the log.
     recent: VecDeque<LogOperation>,
     recent_bytes: usize,
@@ -26,7 +26,7 @@ impl LogTail {
 
     /// The tail of a log on disk, from its positions between commit index and end, at least one. Their
     /// operations are not in memory.
-    pub(super) fn recovered(positions: VecDeque<TimedPosition>) -> Self {
+    pub(super) fn recovered(positions: VecDeque<TimestampedLogPosition>) -> Self {
         assert!(!positions.is_empty(), "there is always the commit position");
         Self {
             positions,
@@ -55,7 +55,7 @@ impl LogTail {
     }
 
     /// Like [`LogTail::position`], with the time.
-    pub(super) fn timed_position(&self, index: OperationIndex) -> Option<&TimedPosition> {
+    pub(super) fn timed_position(&self, index: OperationIndex) -> Option<&TimestampedLogPosition> {
         self.positions.get(offset(self.first().index, index)?)
     }
 
@@ -73,7 +73,7 @@ impl LogTail {
 
     pub(super) fn push(&mut self, operation: LogOperation) {
         assert_eq!(operation.index, self.last().index + 1, "the log is dense");
-        self.positions.push_back(TimedPosition::of(&operation));
+        self.positions.push_back(TimestampedLogPosition::of(&operation));
         self.recent_bytes += operation.weight();
         self.recent.push_back(operation);
     }

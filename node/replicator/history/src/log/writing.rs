@@ -11,7 +11,7 @@ use raftlog_storage::{Wal, WalAppend, WalAppendTicket};
 use super::durable_state::ReplicatorDurableState;
 use super::record::OperationRecord;
 use super::tail::LogTail;
-use crate::effect::{LogEffect, LogEffectSink};
+use crate::effect::{ReplicatorLogEffect, ReplicatorLogEffectSink};
 
 /// Operations and states that were passed to the WAL, and those that it has written. In every state,
 /// `durable_executed ≤ persisted ≤ appended ≤` the last operation. All sizes are sums of `LogOperation::weight`, which
@@ -139,10 +139,10 @@ impl WalWriteState {
     }
 
     /// Asks for a wake-up, unless one is pending.
-    pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut dyn LogEffectSink) {
+    pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut dyn ReplicatorLogEffectSink) {
         if !self.awaits_wake {
             self.awaits_wake = true;
-            effects.push(LogEffect::WakeIn(delay));
+            effects.push(ReplicatorLogEffect::WakeIn(delay));
         }
     }
 

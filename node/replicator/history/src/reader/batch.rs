@@ -14,7 +14,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
-use super::token::{HashVisibility, ParsedResumeToken, ResumeTokenSource};
+use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
 use crate::subjects::SubjectFilter;
 
 /// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
@@ -33,10 +33,10 @@ pub(super) const OPERATIONS_FIELD: u32 = 1;
 
 /// The optional fields that are encoded with each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct BatchEncodingOptions {
+pub(super) struct ReadBatchEncodingOptions {
     /// The cluster in their resume tokens, if they have any.
     pub(super) tokens: Option<ClusterId>,
-    pub(super) hashes: HashVisibility,
+    pub(super) hashes: LogHashVisibility,
 }
 
 /// Encoded operations, in ascending order.
@@ -47,7 +47,7 @@ pub(super) struct EncodedOperations {
     entries: Vec<EncodedOperationOffsets>,
     pub(super) last: ResumeTokenSource,
     last_erasure: u64,
-    encoding: BatchEncodingOptions,
+    encoding: ReadBatchEncodingOptions,
     share: MemoryBudgetReservation,
 }
 
@@ -61,7 +61,7 @@ struct EncodedOperationOffsets {
 }
 
 /// Takes the operations that a cursor reads.
-pub trait OperationCollector: Send {
+pub trait ReadCursorSink: Send {
     /// About how many more bytes of operations are worth a read. At 0, the cursor reads no more.
     fn bytes_wanted(&self) -> usize;
 
@@ -85,12 +85,12 @@ pub struct ReadBatch {
     encoded: Arc<EncodedOperations>,
     ranges: Vec<Range<usize>>,
     /// Identifies the batch, so that it can be read again.
-    pub span: ReadBatchSpan,
+    pub span: ReadBatchIndexRange,
 }
 
 /// Identifies a batch, so that it can be read again: it has the matches from `first` to `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReadBatchSpan {
+pub struct ReadBatchIndexRange {
     /// The first operation.
     pub first: OperationIndex,
     pub(super) last: OperationIndex,
@@ -98,7 +98,7 @@ pub struct ReadBatchSpan {
     pub bytes: usize,
     /// The number of tombstones. An erasure changes the bytes of a batch, but not always their number.
     tombstones: usize,
-    pub(super) encoding: BatchEncodingOptions,
+    pub(super) encoding: ReadBatchEncodingOptions,
 }
 
 impl EncodedLogTailBatch for EncodedOperations {
@@ -118,7 +118,7 @@ impl EncodedLogTailBatch for EncodedOperations {
 impl ReadBatchBuilder {
     pub(super) fn new(
         share: MemoryBudgetReservation,
-        encoding: BatchEncodingOptions,
+        encoding: ReadBatchEncodingOptions,
         finished: Counter,
     ) -> Self {
         let encoded = EncodedOperations {
@@ -167,7 +167,7 @@ impl ReadBatchBuilder {
     }
 }
 
-impl OperationCollector for ReadBatchBuilder {
+impl ReadCursorSink for ReadBatchBuilder {
     fn bytes_wanted(&self) -> usize {
         (self.bytes_max / FULL_ENOUGH_DIVISOR).saturating_sub(self.encoded.bytes.len())
     }
@@ -179,7 +179,7 @@ impl OperationCollector for ReadBatchBuilder {
     fn push(&mut self, operation: LogOperation) {
         let encoded = &mut self.encoded;
         encoded.last = ResumeTokenSource::of(&operation);
-        let BatchEncodingOptions { tokens, hashes } = encoded.encoding;
+        let ReadBatchEncodingOptions { tokens, hashes } = encoded.encoding;
         let mut logged = to_logged_operation(operation);
         hashes.apply(&mut logged);
         if let Some(cluster) = tokens {
@@ -222,7 +222,7 @@ impl ReadBatch {
                 _ => ranges.push(entry.bytes.clone()),
             }
         }
-        let span = ReadBatchSpan {
+        let span = ReadBatchIndexRange {
             first,
             last,
             bytes: ranges.iter().map(Range::len).sum(),

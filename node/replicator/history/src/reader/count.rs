@@ -5,7 +5,7 @@ use raftlog_raft::ids::OperationIndex;
 use super::batch::BATCH_BYTES;
 use super::{OperationReader, READS_MAX};
 use crate::committed::LogReadError;
-use crate::subjects::{SearchDirection, SearchRange, SubjectFilter};
+use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter};
 
 impl OperationReader {
     /// Counts the matches at the start of the range from `from` to the committed operation `to`. Without a filter, every operation that
@@ -19,7 +19,7 @@ impl OperationReader {
     ) -> Result<(u64, OperationIndex), LogReadError> {
         let filter = filter.cloned().unwrap_or_else(SubjectFilter::any_subject);
         let mut next = self.first_readable_from(from, Some(&filter))?;
-        let Some(range) = SearchRange::new(next, to, SearchDirection::Forward) else {
+        let Some(range) = LogSearchRange::new(next, to, LogSearchDirection::Forward) else {
             return Ok((0, to));
         };
         let counted = self.index.count(&filter, range).await;

@@ -10,21 +10,21 @@ use raftlog_raft::ids::OperationIndex;
 use tokio::time::Instant;
 
 use super::batch::{
-    BATCH_BYTES, BatchEncodingOptions, OperationCollector, ReadBatch, ReadBatchBuilder, ReadBatchSpan,
+    BATCH_BYTES, ReadBatch, ReadBatchBuilder, ReadBatchEncodingOptions, ReadBatchIndexRange, ReadCursorSink,
 };
 use super::search::FilteredReadPlan;
-use super::token::{HashVisibility, ParsedResumeToken, ResumeTokenSource};
-use super::{OperationReader, READS_MAX, ReadBudgetLane};
+use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
+use super::{OperationReader, READS_MAX, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
 use crate::subjects::{
-    SearchDirection, SearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionUpdate,
+    LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionMatchHint,
 };
 
 /// A cursor counts as being at the end of the log for this long after it was last there.
 const LIVE_MAX: Duration = Duration::from_secs(1);
 /// Reading this many operations at the end of the log is faster than a search, which needs another thread.
 const FEW_OPERATIONS: u64 = 128;
-/// A read for a [`OperationCollector`] has at least this size, because the collector may leave out most operations.
+/// A read for a [`ReadCursorSink`] has at least this size, because the collector may leave out most operations.
 const FETCH_BYTES_MIN: usize = 16 << 10;
 
 /// A read in progress. If a step is cancelled or fails, it may have passed operations that it has not returned.
@@ -38,9 +38,9 @@ pub struct ReadCursor {
     /// Number of operations that may still be returned.
     remaining: u64,
     /// The lane, unless it is at the end of the log.
-    lane: ReadBudgetLane,
+    lane: ReadMemoryBudgetClass,
     has_tokens: bool,
-    hashes: HashVisibility,
+    hashes: LogHashVisibility,
     /// The last operation that was read. No match was returned after it.
     last_read: Option<ResumeTokenSource>,
     plan: Option<FilteredReadPlan>,
@@ -53,7 +53,7 @@ pub struct ReadCursor {
 
 /// The result of [`ReadCursor::step`].
 #[derive(Debug)]
-pub enum CursorStep {
+pub enum ReadCursorOutcome {
     /// The next operations that match.
     Found(ReadBatch),
     /// Nothing has matched. The search goes on, unless the cursor is done.
@@ -74,9 +74,9 @@ impl ReadCursor {
             next,
             to: None,
             remaining: u64::MAX,
-            lane: ReadBudgetLane::CatchUp,
+            lane: ReadMemoryBudgetClass::CatchUp,
             has_tokens: false,
-            hashes: HashVisibility::Shown,
+            hashes: LogHashVisibility::Shown,
             last_read: None,
             plan: None,
             subscription: None,
@@ -95,7 +95,7 @@ impl ReadCursor {
 
     /// Takes the memory for batches from this lane.
     #[must_use]
-    pub fn in_lane(mut self, lane: ReadBudgetLane) -> Self {
+    pub fn in_lane(mut self, lane: ReadMemoryBudgetClass) -> Self {
         self.lane = lane;
         self
     }
@@ -109,7 +109,7 @@ impl ReadCursor {
 
     /// Says whether batches and resume tokens have hashes, as they do by default.
     #[must_use]
-    pub fn with_hashes(mut self, hashes: HashVisibility) -> Self {
+    pub fn with_hashes(mut self, hashes: LogHashVisibility) -> Self {
         self.hashes = hashes;
         self
     }
@@ -172,7 +172,7 @@ impl ReadCursor {
         }
     }
 
-    /// Resolves when a cursor that was [`CursorStep::Idle`] may have new matches. This may be cancelled.
+    /// Resolves when a cursor that was [`ReadCursorOutcome::Idle`] may have new matches. This may be cancelled.
     pub async fn woken(&mut self) -> Result<(), LogReadError> {
         if let Some(subscription) = &self.subscription {
             subscription.woken().await;
@@ -201,14 +201,14 @@ impl ReadCursor {
     }
 
     /// Does a bounded amount of work.
-    pub async fn step(&mut self) -> Result<CursorStep, LogReadError> {
+    pub async fn step(&mut self) -> Result<ReadCursorOutcome, LogReadError> {
         if self.is_done() {
-            return Ok(CursorStep::NoMatch);
+            return Ok(ReadCursorOutcome::NoMatch);
         }
         let is_following = self.to.is_none() && self.plan.is_none();
         if is_following && self.skip_non_matching() {
             self.caught_up = Some(Instant::now());
-            return Ok(CursorStep::Idle);
+            return Ok(ReadCursorOutcome::Idle);
         }
         let commit = self.commit();
         let batch = if is_following && self.caught_up.is_some_and(|at| at.elapsed() < LIVE_MAX) {
@@ -220,7 +220,7 @@ impl ReadCursor {
         if self.next > commit {
             self.caught_up = Some(Instant::now());
         }
-        Ok(batch.map_or(CursorStep::NoMatch, CursorStep::Found))
+        Ok(batch.map_or(ReadCursorOutcome::NoMatch, ReadCursorOutcome::Found))
     }
 
     /// Whether a cursor without an end has nothing to [collect](ReadCursor::collect) until it is [woken](ReadCursor::woken).
@@ -230,7 +230,7 @@ impl ReadCursor {
 
     /// Does a bounded amount of work like [`ReadCursor::step`], but encodes nothing, and takes nothing of the budget. Whatever the outcome,
     /// the collector has got all matches before [`ReadCursor::next`]. Without a filter, the limit of [`ReadCursor::until`] does not apply.
-    pub async fn collect(&mut self, collector: &mut impl OperationCollector) -> Result<(), LogReadError> {
+    pub async fn collect(&mut self, collector: &mut impl ReadCursorSink) -> Result<(), LogReadError> {
         let to = self.to.unwrap_or_else(|| self.commit());
         if let Some(filter) = self.filter.clone() {
             if self.to.is_none() && self.plan.is_none() && to.since(self.next) < FEW_OPERATIONS {
@@ -257,7 +257,7 @@ impl ReadCursor {
     }
 
     /// The same bytes as a batch that this cursor has returned, unless the operations were dropped or erased meanwhile.
-    pub async fn read_again(&self, span: ReadBatchSpan) -> Result<ReadBatch, LogReadError> {
+    pub async fn read_again(&self, span: ReadBatchIndexRange) -> Result<ReadBatch, LogReadError> {
         self.reader.metrics.read_again.inc();
         let mut builder = self.reader.batch_builder(self.lane, span.encoding).await;
         builder.bytes_max = usize::MAX;
@@ -285,10 +285,10 @@ impl ReadCursor {
             .get_or_insert_with(subscribe)
             .update_from(self.next);
         self.next = self.next.max(match news {
-            SubscriptionUpdate::MatchesFrom(first) => first,
-            SubscriptionUpdate::NoMatchThrough(last) => last + 1,
+            SubscriptionMatchHint::MatchesFrom(first) => first,
+            SubscriptionMatchHint::NoMatchThrough(last) => last + 1,
         });
-        matches!(news, SubscriptionUpdate::NoMatchThrough(_))
+        matches!(news, SubscriptionMatchHint::NoMatchThrough(_))
     }
 
     async fn take_from_tail(&mut self, commit: OperationIndex) -> Result<Option<ReadBatch>, LogReadError> {
@@ -306,7 +306,7 @@ impl ReadCursor {
     }
 
     async fn read_history(&mut self) -> Result<Option<ReadBatch>, LogReadError> {
-        let encoding = BatchEncodingOptions {
+        let encoding = ReadBatchEncodingOptions {
             tokens: self.reader.log.cluster().borrow().filter(|_| self.has_tokens),
             hashes: self.hashes,
         };
@@ -340,7 +340,7 @@ impl ReadCursor {
     async fn collect_matches(
         &mut self,
         filter: &SubjectFilter,
-        collector: &mut impl OperationCollector,
+        collector: &mut impl ReadCursorSink,
         to: OperationIndex,
     ) -> Result<(), LogReadError> {
         for _ in 0..READS_MAX {
@@ -356,7 +356,7 @@ impl ReadCursor {
                     .reader
                     .first_readable_from(self.next, Some(filter))?
                     .min(to + 1);
-                if let Some(range) = SearchRange::new(self.next, to, SearchDirection::Forward) {
+                if let Some(range) = LogSearchRange::new(self.next, to, LogSearchDirection::Forward) {
                     self.plan = Some(self.reader.plan(filter, range, self.remaining).await?);
                 }
                 continue;

@@ -8,18 +8,18 @@ use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 use raftlog_time::UnixMicros;
 
-use super::{OperationCollector, OperationReader, ReadBudgetLane};
+use super::{OperationReader, ReadCursorSink, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
 use crate::log::erasure::search::ErasureChunkSearch;
-use crate::subjects::{SearchDirection, SearchRange, SubjectFilter};
+use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter};
 
 /// A periodic erasure looks for its predecessor among this many of the latest erasures.
 const PREDECESSORS_MAX: u64 = 1_000;
 
 /// Passes every operation to a function.
-struct CallbackCollector<F>(F);
+struct CallbackCursorSink<F>(F);
 
-impl<F: FnMut(LogOperation) + Send> OperationCollector for CallbackCollector<F> {
+impl<F: FnMut(LogOperation) + Send> ReadCursorSink for CallbackCursorSink<F> {
     fn bytes_wanted(&self) -> usize {
         usize::MAX
     }
@@ -64,7 +64,7 @@ impl OperationReader {
         mut next: OperationIndex,
         last: OperationIndex,
     ) -> OperationIndex {
-        while let Some(range) = SearchRange::new(next, last, SearchDirection::Forward) {
+        while let Some(range) = LogSearchRange::new(next, last, LogSearchDirection::Forward) {
             let Ok(found) = self.index.search(filter, range, 1).await else {
                 return next;
             };
@@ -106,7 +106,7 @@ impl OperationReader {
                 .until(first - 1, Some(1));
             while !cursor.is_done() {
                 cursor
-                    .collect(&mut CallbackCollector(|found: LogOperation| first = found.index))
+                    .collect(&mut CallbackCursorSink(|found: LogOperation| first = found.index))
                     .await?;
             }
         }
@@ -126,12 +126,12 @@ impl OperationReader {
                 last,
                 filter.as_ref(),
                 PREDECESSORS_MAX,
-                ReadBudgetLane::CatchUp,
+                ReadMemoryBudgetClass::CatchUp,
             )
             .await?;
         let mut through = 0;
         let mut has_ignored = false;
-        let mut visitor = CallbackCollector(|operation: LogOperation| {
+        let mut visitor = CallbackCursorSink(|operation: LogOperation| {
             let earlier = ErasureSelection::of(&operation);
             has_ignored |= earlier.is_none();
             if let Some(earlier) = earlier

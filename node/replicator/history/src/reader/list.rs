@@ -6,7 +6,7 @@ use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_P
 use raftlog_raft::ids::OperationIndex;
 
 use super::batch::ENCODED_BYTES_MAX;
-use super::{HashVisibility, OperationReader, to_logged_operation};
+use super::{LogHashVisibility, OperationReader, to_logged_operation};
 use crate::committed::LogReadError;
 use crate::subjects::{LatestSubjectOperation, SubjectFilter, SubjectListPage, SubjectLookupError};
 
@@ -45,7 +45,7 @@ impl OperationReader {
         &self,
         request: &v1::ListSubjectsRequest,
         to: OperationIndex,
-        hashes: HashVisibility,
+        hashes: LogHashVisibility,
         client: ClientFairnessKey,
     ) -> Result<(Vec<u8>, MemoryBudgetReservation), LogReadError> {
         let mut share = self.pages.share_for(client);
@@ -77,7 +77,7 @@ impl OperationReader {
         &self,
         request: &v1::ListSubjectsRequest,
         to: OperationIndex,
-        hashes: HashVisibility,
+        hashes: LogHashVisibility,
         bytes_max: usize,
     ) -> Result<Option<Vec<u8>>, LogReadError> {
         let from = OperationIndex(request.from_index.max(1));

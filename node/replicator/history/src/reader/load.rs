@@ -19,9 +19,9 @@ use super::batch::BATCH_BYTES;
 use super::cache::{OperationCacheEntry, OperationCacheGeneration};
 use super::preencoded::PreencodedOperation;
 use super::search::{BYTES_PER_MATCH, COALESCE_DISTANCE};
-use super::{HashVisibility, OperationReader, ReadBudgetLane};
+use super::{LogHashVisibility, OperationReader, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
-use crate::subjects::{SearchDirection, SearchRange, SubjectFilter, SubjectSearch};
+use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSearch};
 
 /// Maximum number of operations in a load. For more, the cost of a stream hardly matters.
 const LOAD_OPERATIONS_MAX: usize = 256;
@@ -38,7 +38,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A read of the operations from `from` to `to` that match a filter.
 #[derive(Debug, Clone)]
-pub struct SubjectLoad {
+pub struct SubjectReadRequest {
     /// The subjects.
     pub filter: SubjectFilter,
     /// At least 1, and at most one beyond `to`.
@@ -46,12 +46,12 @@ pub struct SubjectLoad {
     /// A committed operation, or 0.
     pub to: OperationIndex,
     /// The matches to return.
-    pub extent: LoadExtent,
+    pub extent: SubjectReadLimit,
 }
 
 /// The matches of its range that a load returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoadExtent {
+pub enum SubjectReadLimit {
     /// Every match.
     All,
     /// Up to this many from the start; at least 1.
@@ -76,7 +76,7 @@ pub enum LoadOutcome {
 
 /// The results of the loads of a call.
 #[derive(Debug)]
-pub struct LoadedSubjects {
+pub struct ReadManyResults {
     /// In the order of the loads.
     pub outcomes: Vec<Result<LoadOutcome, LogReadError>>,
     /// Covers the operations of all outcomes.
@@ -84,39 +84,39 @@ pub struct LoadedSubjects {
 }
 
 /// The state that the loads of a call share.
-struct LoadCallContext<'a> {
+struct ReadManyCallContext<'a> {
     reader: &'a OperationReader,
     /// `None` if fetched operations must not be cached.
     generation: Option<OperationCacheGeneration>,
-    hashes: HashVisibility,
+    hashes: LogHashVisibility,
     share: Mutex<MemoryBudgetReservation>,
 }
 
 /// The operations that a load has so far, in any order. The share of its call covers their `bytes`.
 #[derive(Default)]
-struct PartialLoad {
+struct PartialSubjectRead {
     operations: Vec<(OperationIndex, Arc<PreencodedOperation>)>,
     bytes: usize,
 }
 
 /// A load cannot go on, and becomes [`LoadOutcome::NeedsStream`].
-struct LoadAbandoned;
+struct ReadNeedsStreamError;
 
 impl OperationReader {
     /// Serves loads concurrently.
     pub async fn load(
         &self,
-        loads: &[SubjectLoad],
-        hashes: HashVisibility,
-        lane: ReadBudgetLane,
-    ) -> LoadedSubjects {
+        loads: &[SubjectReadRequest],
+        hashes: LogHashVisibility,
+        lane: ReadMemoryBudgetClass,
+    ) -> ReadManyResults {
         let first_kept = self.log.dropped().borrow().index + 1;
         let floor = first_kept.max(self.log.first_with_attributes());
         let searches = loads.iter().map(|load| load.search_from(floor)).collect();
         let matches = self.index.search_many(searches).await;
 
         let generation = self.cache.advance(*self.log.last_erasure().borrow());
-        let call = LoadCallContext {
+        let call = ReadManyCallContext {
             reader: self,
             generation: (!self.log.is_auditing_erasures()).then_some(generation),
             hashes,
@@ -136,7 +136,7 @@ impl OperationReader {
             };
         }
         let share = call.share.into_inner().unwrap_or_else(PoisonError::into_inner);
-        LoadedSubjects { outcomes, share }
+        ReadManyResults { outcomes, share }
     }
 
     /// Clears the cache after an erasure, so that erased data do not stay in it until the next load.
@@ -145,17 +145,17 @@ impl OperationReader {
     }
 }
 
-impl SubjectLoad {
+impl SubjectReadRequest {
     /// The search for the matches from `floor` on. It finds one more than a load may have, which shows that there are too many.
     fn search_from(&self, floor: OperationIndex) -> SubjectSearch {
         let (direction, count) = match self.extent {
-            LoadExtent::All => (SearchDirection::Forward, u64::MAX),
-            LoadExtent::First(count) => (SearchDirection::Forward, count),
-            LoadExtent::Last(count) => (SearchDirection::Backward, count),
+            SubjectReadLimit::All => (LogSearchDirection::Forward, u64::MAX),
+            SubjectReadLimit::First(count) => (LogSearchDirection::Forward, count),
+            SubjectReadLimit::Last(count) => (LogSearchDirection::Backward, count),
         };
         SubjectSearch {
             filter: self.filter.clone(),
-            range: SearchRange::new(self.from.max(floor), self.to, direction),
+            range: LogSearchRange::new(self.from.max(floor), self.to, direction),
             count: usize::try_from(count)
                 .unwrap_or(usize::MAX)
                 .min(LOAD_OPERATIONS_MAX + 1),
@@ -165,23 +165,23 @@ impl SubjectLoad {
     /// Whether the result is complete only if no operation from `from` on was dropped.
     fn reaches_start(&self, matches: &[OperationIndex]) -> bool {
         match self.extent {
-            LoadExtent::All | LoadExtent::First(_) => true,
-            LoadExtent::Last(count) => (matches.len() as u64) < count && self.from <= self.to,
+            SubjectReadLimit::All | SubjectReadLimit::First(_) => true,
+            SubjectReadLimit::Last(count) => (matches.len() as u64) < count && self.from <= self.to,
         }
     }
 
     fn searched_through(&self, matches: &[OperationIndex]) -> OperationIndex {
         match matches.last() {
-            Some(last) if self.extent == LoadExtent::First(matches.len() as u64) => *last,
+            Some(last) if self.extent == SubjectReadLimit::First(matches.len() as u64) => *last,
             _ => self.to,
         }
     }
 }
 
-impl LoadCallContext<'_> {
+impl ReadManyCallContext<'_> {
     async fn load(
         &self,
-        load: &SubjectLoad,
+        load: &SubjectReadRequest,
         matches: Option<Vec<OperationIndex>>,
     ) -> Result<LoadOutcome, LogReadError> {
         let Some(matches) = matches.filter(|matches| matches.len() <= LOAD_OPERATIONS_MAX) else {
@@ -190,8 +190,8 @@ impl LoadCallContext<'_> {
         if load.reaches_start(&matches) {
             self.reader.first_readable_from(load.from, Some(&load.filter))?;
         }
-        let mut partial = PartialLoad::default();
-        if let Err(LoadAbandoned) = self.collect(&load.filter, &matches, &mut partial).await {
+        let mut partial = PartialSubjectRead::default();
+        if let Err(ReadNeedsStreamError) = self.collect(&load.filter, &matches, &mut partial).await {
             self.release(partial.bytes);
             return Ok(LoadOutcome::NeedsStream);
         }
@@ -216,8 +216,8 @@ impl LoadCallContext<'_> {
         &self,
         filter: &SubjectFilter,
         matches: &[OperationIndex],
-        partial: &mut PartialLoad,
-    ) -> Result<(), LoadAbandoned> {
+        partial: &mut PartialSubjectRead,
+    ) -> Result<(), ReadNeedsStreamError> {
         let mut missing = Vec::new();
         for &index in matches {
             match self.reader.cache.get(index) {
@@ -230,15 +230,15 @@ impl LoadCallContext<'_> {
         }
         // Boxed, so that a load from the cache takes little memory.
         let fetches = Box::pin(timeout(FETCH_TIMEOUT, self.fetch_all(filter, missing, partial)));
-        fetches.await.unwrap_or(Err(LoadAbandoned))
+        fetches.await.unwrap_or(Err(ReadNeedsStreamError))
     }
 
     async fn fetch_all(
         &self,
         filter: &SubjectFilter,
         mut missing: Vec<OperationIndex>,
-        partial: &mut PartialLoad,
-    ) -> Result<(), LoadAbandoned> {
+        partial: &mut PartialSubjectRead,
+    ) -> Result<(), ReadNeedsStreamError> {
         while !missing.is_empty() {
             let runs = missing.chunk_by(|one, next| next.since(*one) <= COALESCE_DISTANCE);
             let fetches: Vec<_> = runs.map(|run| self.fetch(run)).collect();
@@ -262,7 +262,7 @@ impl LoadCallContext<'_> {
     async fn fetch<'a>(
         &self,
         run: &'a [OperationIndex],
-    ) -> Result<(Vec<LogOperation>, &'a [OperationIndex]), LoadAbandoned> {
+    ) -> Result<(Vec<LogOperation>, &'a [OperationIndex]), ReadNeedsStreamError> {
         let _slot = self
             .reader
             .load_fetches
@@ -271,7 +271,7 @@ impl LoadCallContext<'_> {
             .expect("nothing closes the semaphore");
         let bytes_max = BATCH_BYTES.min(run.len() * BYTES_PER_MATCH);
         let fetched = self.reader.fetch(run[0], run[run.len() - 1], bytes_max).await;
-        let mut operations = fetched.map_err(|_| LoadAbandoned)?;
+        let mut operations = fetched.map_err(|_| ReadNeedsStreamError)?;
         operations.retain(|operation| run.binary_search(&operation.index).is_ok());
         let rest = &run[operations.len()..];
         Ok((operations, rest))
@@ -295,17 +295,17 @@ impl LoadCallContext<'_> {
         filter: &SubjectFilter,
         index: OperationIndex,
         entry: OperationCacheEntry,
-        partial: &mut PartialLoad,
-    ) -> Result<(), LoadAbandoned> {
+        partial: &mut PartialSubjectRead,
+    ) -> Result<(), ReadNeedsStreamError> {
         let OperationCacheEntry::Operation(operation) = entry else {
-            return Err(LoadAbandoned);
+            return Err(ReadNeedsStreamError);
         };
         // Not even a wrong index file may give a client the operation of another subject.
         if !filter.matches(operation.subject()) {
-            return Err(LoadAbandoned);
+            return Err(ReadNeedsStreamError);
         }
         if partial.bytes + operation.bytes() > LOAD_BYTES_MAX {
-            return Err(LoadAbandoned);
+            return Err(ReadNeedsStreamError);
         }
         self.reserve(operation.bytes())?;
         partial.bytes += operation.bytes();
@@ -313,12 +313,12 @@ impl LoadCallContext<'_> {
         Ok(())
     }
 
-    fn reserve(&self, bytes: usize) -> Result<(), LoadAbandoned> {
+    fn reserve(&self, bytes: usize) -> Result<(), ReadNeedsStreamError> {
         let mut share = self.share.lock().unwrap_or_else(PoisonError::into_inner);
         if share.bytes() + bytes > CALL_BYTES_MAX {
-            return Err(LoadAbandoned);
+            return Err(ReadNeedsStreamError);
         }
-        share.try_grow(bytes).then_some(()).ok_or(LoadAbandoned)
+        share.try_grow(bytes).then_some(()).ok_or(ReadNeedsStreamError)
     }
 
     fn release(&self, bytes: usize) {

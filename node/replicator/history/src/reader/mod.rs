@@ -5,7 +5,7 @@
 //! The reader knows nothing of connections, and of the replicator only the
 //! [`CommittedLog`] and the index of subjects.
 //!
-//! All batches are within a budget of bytes. It has a part for each [`ReadBudgetLane`], so that cursors in one lane never wait for those in
+//! All batches are within a budget of bytes. It has a part for each [`ReadMemoryBudgetClass`], so that cursors in one lane never wait for those in
 //! another. A caller that holds a batch for long has to drop it [on request](ReadBatch::eviction_requested), and can [read it
 //! again](ReadCursor::read_again).
 //!
@@ -38,17 +38,17 @@ use tokio::sync::Semaphore;
 
 use crate::committed::{CommittedLog, LogReadError};
 use crate::subjects::{SubjectFilter, SubjectIndex};
-use batch::{BATCH_BYTES, BatchEncodingOptions, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder};
+use batch::{BATCH_BYTES, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder, ReadBatchEncodingOptions};
 use cache::OperationCache;
 
-pub use batch::{OperationCollector, ReadBatch, ReadBatchSpan, to_logged_operation};
-pub use cursor::{CursorStep, ReadCursor};
-pub use load::{LoadExtent, LoadOutcome, LoadedSubjects, SubjectLoad};
-pub use token::{HashVisibility, ParsedResumeToken};
+pub use batch::{ReadBatch, ReadBatchIndexRange, ReadCursorSink, to_logged_operation};
+pub use cursor::{ReadCursor, ReadCursorOutcome};
+pub use load::{LoadOutcome, ReadManyResults, SubjectReadLimit, SubjectReadRequest};
+pub use token::{LogHashVisibility, ParsedResumeToken};
 
 /// The budget of each lane.
 const LANE_BYTES: usize = 8 << 20;
-/// The part of the budget of [`ReadBudgetLane::Live`] in which the latest batches stay for other cursors.
+/// The part of the budget of [`ReadMemoryBudgetClass::Live`] in which the latest batches stay for other cursors.
 const TAIL_BYTES: usize = LANE_BYTES / 2;
 
 /// The budget for pages of the list of subjects.
@@ -61,7 +61,7 @@ const READS_MAX: usize = 64;
 
 /// The cursors that share a part of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadBudgetLane {
+pub enum ReadMemoryBudgetClass {
     /// The cursors at the end of the log.
     Live,
     /// The cursors of calls in reserved slots.
@@ -71,7 +71,7 @@ pub enum ReadBudgetLane {
 }
 
 raftlog_metrics::declare! {
-    struct ReaderMetrics {
+    struct OperationReaderMetrics {
         /// Memory for the messages of watches, reads and lists of subjects, of a budget of 52 MiB
         bytes: Gauge = "raftlog_replicator_watch_buffer_bytes",
         /// Messages that were read from the log and encoded for watches and reads; watches at the end of the log share them
@@ -92,28 +92,28 @@ raftlog_metrics::declare! {
 pub struct OperationReader {
     log: Box<dyn CommittedLog>,
     index: SubjectIndex,
-    /// By [`ReadBudgetLane`].
+    /// By [`ReadMemoryBudgetClass`].
     lanes: [Arc<MemoryBudget>; 3],
     copies: Arc<MemoryBudget>,
     pages: Arc<MemoryBudget>,
     short_pages: Arc<MemoryBudget>,
-    live: Mutex<LiveTails>,
+    live: Mutex<EncodedLogTailCaches>,
     cache: OperationCache,
     load_fetches: Semaphore,
-    metrics: ReaderMetrics,
+    metrics: OperationReaderMetrics,
 }
 
 /// The batches at the end of the log.
 #[derive(Debug)]
-struct LiveTails {
+struct EncodedLogTailCaches {
     /// The cluster in their resume tokens.
     cluster: Option<ClusterId>,
 
-    /// By [`HashVisibility`]. They share their memory, and one that nobody reads stays empty.
+    /// By [`LogHashVisibility`]. They share their memory, and one that nobody reads stays empty.
     tails: [Arc<LogTailCache<EncodedOperations>>; 2],
 }
 
-impl LiveTails {
+impl EncodedLogTailCaches {
     fn new(cluster: Option<ClusterId>) -> Self {
         let memory = LogTailCachePool::new(TAIL_BYTES);
         let tails = [memory.open(), memory.open()];
@@ -124,7 +124,7 @@ impl LiveTails {
 impl OperationReader {
     /// The reader of `log`, whose subjects `index` describes. Its cache for loads takes up to `cache_bytes`.
     pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex, cache_bytes: usize) -> Arc<Self> {
-        let metrics = ReaderMetrics::default();
+        let metrics = OperationReaderMetrics::default();
         let pages = MemoryBudget::new(PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted);
         // Batches that are evicted count when they are read again.
         let budget = || MemoryBudget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
@@ -135,7 +135,7 @@ impl OperationReader {
             copies: budget(),
             pages,
             short_pages: MemoryBudget::new(SHORT_PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted),
-            live: Mutex::new(LiveTails::new(None)),
+            live: Mutex::new(EncodedLogTailCaches::new(None)),
             cache: OperationCache::new(cache_bytes),
             load_fetches: Semaphore::new(load::FETCHES_MAX),
             metrics,
@@ -183,13 +183,17 @@ impl OperationReader {
     }
 
     /// Waits until the budget allows the largest batch. Its operations are read only then.
-    async fn share(&self, lane: ReadBudgetLane) -> MemoryBudgetReservation {
+    async fn share(&self, lane: ReadMemoryBudgetClass) -> MemoryBudgetReservation {
         let mut share = self.lanes[lane as usize].share();
         share.grow(ENCODED_BYTES_MAX).await;
         share
     }
 
-    async fn batch_builder(&self, lane: ReadBudgetLane, encoding: BatchEncodingOptions) -> ReadBatchBuilder {
+    async fn batch_builder(
+        &self,
+        lane: ReadMemoryBudgetClass,
+        encoding: ReadBatchEncodingOptions,
+    ) -> ReadBatchBuilder {
         ReadBatchBuilder::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
     }
 
@@ -210,20 +214,23 @@ impl OperationReader {
     async fn tail_around(
         &self,
         index: OperationIndex,
-        hashes: HashVisibility,
+        hashes: LogHashVisibility,
     ) -> Result<Arc<EncodedOperations>, LogReadError> {
         let tokens = *self.log.cluster().borrow();
         let tail = {
             let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
             if live.cluster != tokens {
-                *live = LiveTails::new(tokens);
+                *live = EncodedLogTailCaches::new(tokens);
             }
             Arc::clone(&live.tails[hashes as usize])
         };
         tail.apply_erasure(self.log.last_erasure().borrow().0);
         let read = || async {
             let mut builder = self
-                .batch_builder(ReadBudgetLane::Live, BatchEncodingOptions { tokens, hashes })
+                .batch_builder(
+                    ReadMemoryBudgetClass::Live,
+                    ReadBatchEncodingOptions { tokens, hashes },
+                )
                 .await;
             builder.set_last_erasure(tail.last_erasure());
             builder.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);

@@ -8,7 +8,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_replicate_log::LogOperation;
 
 use super::batch::{OPERATIONS_FIELD, to_logged_operation};
-use super::token::HashVisibility;
+use super::token::LogHashVisibility;
 
 /// A response has at most this many further bytes for each operation: a key, a length and both hashes.
 const FRAME_BYTES_MAX: usize = 24;
@@ -52,7 +52,7 @@ impl PreencodedOperation {
     }
 
     /// Adds the operation to the field `operations` of a response.
-    pub(super) fn append_to(&self, response: &mut Vec<u8>, hashes: HashVisibility) {
+    pub(super) fn append_to(&self, response: &mut Vec<u8>, hashes: LogHashVisibility) {
         let mut only_hashes = LoggedOperation {
             running_hash: self.running_hash,
             attributes_hash: self.attributes_hash,

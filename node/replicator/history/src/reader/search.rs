@@ -8,9 +8,9 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::batch::BATCH_BYTES;
-use super::{OperationReader, ReadBudgetLane};
+use super::{OperationReader, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
-use crate::subjects::{IndexSearchResult, SearchDirection, SearchRange, SubjectFilter};
+use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
 
 /// Maximum number of matches that a read asks the index for at a time.
 const SEARCHED_MAX: u64 = 512;
@@ -85,7 +85,7 @@ impl OperationReader {
     pub(super) async fn plan(
         &self,
         filter: &SubjectFilter,
-        range: SearchRange,
+        range: LogSearchRange,
         count: u64,
     ) -> Result<FilteredReadPlan, LogReadError> {
         let found = self.search(filter, range, count).await?;
@@ -104,7 +104,7 @@ impl OperationReader {
         to: OperationIndex,
         filter: Option<&SubjectFilter>,
         mut count: u64,
-        lane: ReadBudgetLane,
+        lane: ReadMemoryBudgetClass,
     ) -> Result<OperationIndex, LogReadError> {
         let Some(filter) = filter else {
             return self.first_readable_from(from.max((to + 1).saturating_sub(count)), None);
@@ -116,7 +116,7 @@ impl OperationReader {
         let mut end = to + 1;
         let mut unknown = to + 1;
         while count > 0
-            && let Some(range) = SearchRange::new(floor, end - 1, SearchDirection::Backward)
+            && let Some(range) = LogSearchRange::new(floor, end - 1, LogSearchDirection::Backward)
         {
             let descending = if unknown < end {
                 let last = end - 1;
@@ -148,7 +148,7 @@ impl OperationReader {
         filter: &SubjectFilter,
         mut next: OperationIndex,
         last: OperationIndex,
-        lane: ReadBudgetLane,
+        lane: ReadMemoryBudgetClass,
     ) -> Result<Vec<OperationIndex>, LogReadError> {
         let _share = self.share(lane).await;
         let mut indexes = Vec::new();
@@ -169,7 +169,7 @@ impl OperationReader {
     async fn search(
         &self,
         filter: &SubjectFilter,
-        range: SearchRange,
+        range: LogSearchRange,
         count: u64,
     ) -> Result<IndexSearchResult, LogReadError> {
         let count = usize::try_from(count.min(SEARCHED_MAX)).expect("a few hundred");

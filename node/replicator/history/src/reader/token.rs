@@ -14,7 +14,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use crate::committed::LogReadError;
-use crate::committed::{CommittedLog, LogOrigin};
+use crate::committed::{CommittedLog, LogClusterLineage};
 
 /// Begins a token with a running hash.
 const WITH_HASH: &str = "1.";
@@ -34,26 +34,26 @@ pub struct ParsedResumeToken {
     pub cluster: ClusterId,
     /// At least 1.
     pub index: OperationIndex,
-    proof: ResumeTokenProof,
+    proof: ResumeTokenFingerprint,
 }
 
 /// The value that tells the operation of a token from another operation at the same index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ResumeTokenProof {
+enum ResumeTokenFingerprint {
     RunningHash(u64),
     Time(UnixMicros),
 }
 
 /// Whether a reader gets the hashes of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HashVisibility {
+pub enum LogHashVisibility {
     /// The reader may read all operations.
     Shown,
     /// The reader may read only some operations.
     Hidden,
 }
 
-impl HashVisibility {
+impl LogHashVisibility {
     pub(super) fn apply(self, operation: &mut LoggedOperation) {
         if self == Self::Hidden {
             operation.running_hash = 0;
@@ -84,8 +84,8 @@ impl fmt::Display for ParsedResumeToken {
     /// Watches need a token for each operation, and `{:016x}` takes several times as long.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (beginning, proof) = match self.proof {
-            ResumeTokenProof::RunningHash(hash) => (WITH_HASH, hash),
-            ResumeTokenProof::Time(time) => (WITH_TIME, time.0),
+            ResumeTokenFingerprint::RunningHash(hash) => (WITH_HASH, hash),
+            ResumeTokenFingerprint::Time(time) => (WITH_TIME, time.0),
         };
         let mut text = [0; WITH_HASH.len() + NUMBERS * DIGITS];
         let (version, digits) = text.split_at_mut(WITH_HASH.len());
@@ -102,13 +102,13 @@ impl fmt::Display for ParsedResumeToken {
 
 impl ParsedResumeToken {
     /// The token that continues after this operation.
-    pub(super) fn after(last: ResumeTokenSource, cluster: ClusterId, hashes: HashVisibility) -> Self {
+    pub(super) fn after(last: ResumeTokenSource, cluster: ClusterId, hashes: LogHashVisibility) -> Self {
         Self {
             cluster,
             index: last.index,
             proof: match hashes {
-                HashVisibility::Shown => ResumeTokenProof::RunningHash(last.running_hash),
-                HashVisibility::Hidden => ResumeTokenProof::Time(last.time),
+                LogHashVisibility::Shown => ResumeTokenFingerprint::RunningHash(last.running_hash),
+                LogHashVisibility::Hidden => ResumeTokenFingerprint::Time(last.time),
             },
         }
     }
@@ -116,8 +116,8 @@ impl ParsedResumeToken {
     /// The token as a reader without hashes may use it. Its hash is not compared, because the outcome would confirm a guess.
     #[must_use]
     pub fn without_hash(mut self) -> Self {
-        if let ResumeTokenProof::RunningHash(_) = self.proof {
-            self.proof = ResumeTokenProof::Time(UNKNOWN_TIME);
+        if let ResumeTokenFingerprint::RunningHash(_) = self.proof {
+            self.proof = ResumeTokenFingerprint::Time(UNKNOWN_TIME);
         }
         self
     }
@@ -141,8 +141,8 @@ impl ParsedResumeToken {
             cluster: ClusterId::new(number(0)?)?,
             index: OperationIndex(number(1).filter(|index| (1..u64::MAX).contains(index))?),
             proof: match version {
-                WITH_HASH => ResumeTokenProof::RunningHash(number(2)?),
-                WITH_TIME => ResumeTokenProof::Time(UnixMicros(number(2)?)),
+                WITH_HASH => ResumeTokenFingerprint::RunningHash(number(2)?),
+                WITH_TIME => ResumeTokenFingerprint::Time(UnixMicros(number(2)?)),
                 _ => return None,
             },
         })
@@ -152,7 +152,7 @@ impl ParsedResumeToken {
     pub(super) async fn before(
         next: OperationIndex,
         log: &dyn CommittedLog,
-        hashes: HashVisibility,
+        hashes: LogHashVisibility,
     ) -> Option<Self> {
         let index = OperationIndex(next.0.checked_sub(1).filter(|index| *index > 0)?);
         let cluster = (*log.cluster().borrow())?;
@@ -195,12 +195,12 @@ impl ParsedResumeToken {
     }
 
     /// A recovered cluster accepts tokens of its parent, up to the last operation that both share.
-    fn check_cluster(&self, here: &LogOrigin) -> Result<(), LogReadError> {
+    fn check_cluster(&self, here: &LogClusterLineage) -> Result<(), LogReadError> {
         let Some(ours) = here.cluster.filter(|ours| *ours != self.cluster) else {
             return Ok(());
         };
         let may_hide_erasure =
-            matches!(self.proof, ResumeTokenProof::Time(_)) && is_after_erasure(ours, self.cluster);
+            matches!(self.proof, ResumeTokenFingerprint::Time(_)) && is_after_erasure(ours, self.cluster);
         match here.parent.filter(|parent| parent.cluster == self.cluster) {
             Some(parent) if self.index <= parent.operation_index && !may_hide_erasure => Ok(()),
             Some(_) => Err(LogReadError::DivergedHistory(self.index)),
@@ -214,9 +214,9 @@ impl ParsedResumeToken {
 
     fn check_proof(&self, ours: ResumeTokenSource) -> Result<(), LogReadError> {
         let is_same = match self.proof {
-            ResumeTokenProof::RunningHash(hash) => hash == ours.running_hash,
+            ResumeTokenFingerprint::RunningHash(hash) => hash == ours.running_hash,
             // Without a time, the check of the cluster has to suffice.
-            ResumeTokenProof::Time(time) => {
+            ResumeTokenFingerprint::Time(time) => {
                 time == ours.time || time == UNKNOWN_TIME || ours.time == UNKNOWN_TIME
             }
         };
@@ -272,7 +272,7 @@ mod tests {
         ParsedResumeToken {
             cluster: ClusterId::new(0xc1).unwrap(),
             index: OperationIndex(7),
-            proof: ResumeTokenProof::RunningHash(0x00ab_cdef),
+            proof: ResumeTokenFingerprint::RunningHash(0x00ab_cdef),
         }
     }
 
@@ -324,7 +324,7 @@ mod tests {
             (token().without_hash(), erased, false),
             (token(), erased, true),
         ] {
-            let here = LogOrigin {
+            let here = LogClusterLineage {
                 cluster: Some(cluster),
                 parent: Some(parent),
                 is_known: true,
@@ -368,7 +368,7 @@ mod tests {
             ),
             (0xc2, parent(0xc1, OperationIndex(7)), true, Ok(())),
         ] {
-            let here = LogOrigin {
+            let here = LogClusterLineage {
                 cluster: ClusterId::new(cluster),
                 parent,
                 is_known,

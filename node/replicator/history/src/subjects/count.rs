@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
 
-use super::range::{MatchVisitor, is_log_faster};
+use super::range::{SubjectMatchVisitor, is_log_faster};
 use super::{
-    GAP_OPERATIONS_MAX, IndexShutdownError, SearchDirection, SearchRange, SubjectFilter, SubjectIndex,
+    GAP_OPERATIONS_MAX, IndexShutdownError, LogSearchDirection, LogSearchRange, SubjectFilter, SubjectIndex,
     SubjectIndexGap, in_slot,
 };
 
 /// The result of a count, which may end before its range does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MatchCountResult {
+pub(crate) struct SubjectMatchCountResult {
     /// The result describes the operations from the start of the range up to and including this.
     pub(crate) reached: OperationIndex,
     /// `None` if the caller has to read the log, because the index has a gap or would be slower.
@@ -20,8 +20,8 @@ pub(crate) struct MatchCountResult {
 }
 
 /// Counts the matches within a range.
-struct MatchCounter {
-    range: SearchRange,
+struct SubjectMatchCounter {
+    range: LogSearchRange,
     examined: u64,
     /// `None` once the count is abandoned.
     matches: Option<u64>,
@@ -32,22 +32,22 @@ impl SubjectIndex {
     pub(crate) async fn count(
         &self,
         filter: &SubjectFilter,
-        range: SearchRange,
-    ) -> Result<MatchCountResult, IndexShutdownError> {
+        range: LogSearchRange,
+    ) -> Result<SubjectMatchCountResult, IndexShutdownError> {
         self.0.loaded().await?;
         let shared = Arc::clone(&self.0);
         let filter = filter.clone();
-        let counter = |range| MatchCounter {
+        let counter = |range| SubjectMatchCounter {
             range,
             examined: 0,
             matches: Some(0),
         };
         let count = move || match shared.visit_part(filter.patterns(), range, counter) {
-            Ok(MatchCounter { range, matches, .. }) => MatchCountResult {
+            Ok(SubjectMatchCounter { range, matches, .. }) => SubjectMatchCountResult {
                 reached: range.at(u64::MAX),
                 matches,
             },
-            Err(SubjectIndexGap { reached }) => MatchCountResult {
+            Err(SubjectIndexGap { reached }) => SubjectMatchCountResult {
                 reached,
                 matches: None,
             },
@@ -56,8 +56,8 @@ impl SubjectIndex {
     }
 }
 
-impl MatchVisitor for MatchCounter {
-    fn direction(&self) -> SearchDirection {
+impl SubjectMatchVisitor for SubjectMatchCounter {
+    fn direction(&self) -> LogSearchDirection {
         self.range.direction
     }
 

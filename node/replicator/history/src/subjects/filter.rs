@@ -9,7 +9,7 @@ use thiserror::Error;
 
 /// Why a filter is rejected. The messages do not quote the client's subjects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum InvalidFilter {
+pub enum InvalidSubjectFilter {
     /// The number of subjects and prefixes, which is above the limit.
     #[error("{0} subjects and prefixes are too many: give at most {FILTERS_MAX} in all, or a common prefix")]
     TooMany(usize),
@@ -59,15 +59,15 @@ pub struct SubjectFilter(Arc<[SubjectPattern]>);
 
 impl SubjectFilter {
     /// `None` if there are neither subjects nor prefixes.
-    pub fn new(subjects: &[String], prefixes: &[String]) -> Result<Option<Self>, InvalidFilter> {
+    pub fn new(subjects: &[String], prefixes: &[String]) -> Result<Option<Self>, InvalidSubjectFilter> {
         match subjects.len() + prefixes.len() {
             0 => return Ok(None),
             1..=FILTERS_MAX => {}
-            count => return Err(InvalidFilter::TooMany(count)),
+            count => return Err(InvalidSubjectFilter::TooMany(count)),
         }
         for text in prefixes.iter().chain(subjects) {
             if text.is_empty() {
-                return Err(InvalidFilter::Empty);
+                return Err(InvalidSubjectFilter::Empty);
             }
             check_subject(text)?;
         }

@@ -10,13 +10,13 @@ use super::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
 use super::page::SubjectListPage;
-use super::range::{NearestMatchCollector, SearchDirection, SearchRange};
+use super::range::{LogSearchDirection, LogSearchRange, NearestSubjectMatchCollector};
 use raftlog_replicate_log::OperationPosition;
 
 /// A file whose checksums count as correct.
-struct ChecksumlessSource<'a>(&'a [u8]);
+struct ChecksumSkippingIndexFile<'a>(&'a [u8]);
 
-impl IndexByteSource for ChecksumlessSource<'_> {
+impl IndexByteSource for ChecksumSkippingIndexFile<'_> {
     const HAS_CHECKSUMS: bool = false;
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -48,15 +48,15 @@ pub fn subject_file_seed(operations: u16) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8]) -> Result<usize, IndexFileReadError> {
-    let reader = IndexFileReader::open(ChecksumlessSource(bytes), bytes.len() as u64)?;
+    let reader = IndexFileReader::open(ChecksumSkippingIndexFile(bytes), bytes.len() as u64)?;
     let IndexFileCoverage { first, last } = reader.coverage();
-    for direction in [SearchDirection::Forward, SearchDirection::Backward] {
-        let range = SearchRange::new(first, last.index, direction).expect("a file covers an operation");
+    for direction in [LogSearchDirection::Forward, LogSearchDirection::Backward] {
+        let range = LogSearchRange::new(first, last.index, direction).expect("a file covers an operation");
         for pattern in [
             SubjectPattern::subject("orders/00001"),
             SubjectPattern::prefix("o"),
         ] {
-            let mut nearest = NearestMatchCollector::new(range, 3);
+            let mut nearest = NearestSubjectMatchCollector::new(range, 3);
             reader.search(&pattern, &mut nearest)?;
             let found = nearest.into_result().indexes.unwrap_or_default();
             assert!(found.iter().all(|index| (first..=last.index).contains(index)));

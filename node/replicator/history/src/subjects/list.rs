@@ -4,7 +4,7 @@
 //! on the size of the page and on the number of parts, and not on how many subjects or operations they have.
 
 use super::page::SubjectListPage;
-use super::parts::{IndexPartLocation, SubjectIndexPart};
+use super::parts::{SubjectIndexSegment, SubjectIndexSegmentLocation};
 use super::{SubjectIndex, SubjectIndexInner, SubjectLookupError};
 
 impl SubjectIndex {
@@ -22,16 +22,16 @@ impl SubjectIndexInner {
         let mut next = *page.operations.start();
         while page.operations.contains(&next) {
             let part = match self.parts().locate(next) {
-                IndexPartLocation::Head(table) => {
+                SubjectIndexSegmentLocation::Head(table) => {
                     table.list(&mut page);
                     break;
                 }
-                IndexPartLocation::Gap(..) => return None,
-                IndexPartLocation::Sealed(part) => part,
+                SubjectIndexSegmentLocation::Gap(..) => return None,
+                SubjectIndexSegmentLocation::Sealed(part) => part,
             };
             match &part {
-                SubjectIndexPart::Table(table) => table.list(&mut page),
-                SubjectIndexPart::File(file) => {
+                SubjectIndexSegment::Table(table) => table.list(&mut page),
+                SubjectIndexSegment::File(file) => {
                     let listed = file.reader.list(&mut page);
                     listed
                         .map_err(|damaged| self.remove_damaged(file, &damaged))

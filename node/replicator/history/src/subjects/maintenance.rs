@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::files::{self, IndexFileWriteError, SubjectIndexFile};
 use super::format::IndexFileCoverage;
-use super::parts::SubjectIndexPart;
+use super::parts::SubjectIndexSegment;
 use super::table::{MemtableLimits, SubjectMemtable};
 use super::{IndexShutdownError, SubjectIndexInner, blocking};
 use crate::committed::LogReadError;
@@ -104,7 +104,7 @@ impl SubjectIndexInner {
             match in_log {
                 Some(position) if position == last => {
                     described_from = first;
-                    self.parts_mut().insert(SubjectIndexPart::File(Arc::new(file)));
+                    self.parts_mut().insert(SubjectIndexSegment::File(Arc::new(file)));
                 }
                 Some(_) => self.discard(&file.path, &"it belongs to another history"),
                 None => files::remove(&file.path),
@@ -158,7 +158,7 @@ impl SubjectIndexInner {
             let next = SubjectMemtable::after(parts.head.last);
             let full = std::mem::replace(&mut parts.head, next);
             if parts.unwritten() < UNWRITTEN_MAX {
-                parts.insert(SubjectIndexPart::Table(Arc::new(full)));
+                parts.insert(SubjectIndexSegment::Table(Arc::new(full)));
             }
         }
         drop(parts);
@@ -200,7 +200,8 @@ impl SubjectIndexInner {
             };
             if let Some(table) = self.table_from(from, last).await? {
                 piece = next_piece(piece, &table, self.limits);
-                self.parts_mut().insert(SubjectIndexPart::Table(Arc::new(table)));
+                self.parts_mut()
+                    .insert(SubjectIndexSegment::Table(Arc::new(table)));
             }
             self.announce();
         }
@@ -239,7 +240,7 @@ impl SubjectIndexInner {
                 changed(&mut changes).await?;
                 continue;
             };
-            let old = vec![SubjectIndexPart::Table(Arc::clone(&table))];
+            let old = vec![SubjectIndexSegment::Table(Arc::clone(&table))];
             let write = move |shared: &Self| SubjectIndexFile::of_table(&shared.directory, &table);
             self.replace(old, write, &mut is_failing).await?;
         }
@@ -264,7 +265,7 @@ impl SubjectIndexInner {
                 }
                 continue;
             };
-            let old: Vec<_> = files.iter().cloned().map(SubjectIndexPart::File).collect();
+            let old: Vec<_> = files.iter().cloned().map(SubjectIndexSegment::File).collect();
             let first = old[0].first().max(dropped + 1);
             let write = move |shared: &Self| {
                 SubjectIndexFile::merged(&shared.directory, &files, first, &shared.stopping)
@@ -276,7 +277,7 @@ impl SubjectIndexInner {
     /// Writes a file in place of parts. After a failure, it waits before it returns.
     async fn replace(
         self: &Arc<Self>,
-        old: Vec<SubjectIndexPart>,
+        old: Vec<SubjectIndexSegment>,
         write: impl FnOnce(&Self) -> Result<SubjectIndexFile, IndexFileWriteError> + Send + 'static,
         is_failing: &mut bool,
     ) -> Result<(), IndexShutdownError> {
@@ -305,8 +306,8 @@ impl SubjectIndexInner {
     }
 
     /// Puts a file in place of parts, unless one of them has gone meanwhile. Removes the files that are left over.
-    fn exchange(&self, old: &[SubjectIndexPart], new: Option<SubjectIndexFile>) {
-        let new = new.map(|file| SubjectIndexPart::File(Arc::new(file)));
+    fn exchange(&self, old: &[SubjectIndexSegment], new: Option<SubjectIndexFile>) {
+        let new = new.map(|file| SubjectIndexSegment::File(Arc::new(file)));
         let mut parts = self.parts_mut();
         let left_over = if parts.remove(old) {
             if let Some(file) = new {
@@ -318,7 +319,7 @@ impl SubjectIndexInner {
         };
         drop(parts);
         for part in left_over {
-            if let SubjectIndexPart::File(file) = part {
+            if let SubjectIndexSegment::File(file) = part {
                 files::remove(&file.path);
             }
         }

@@ -48,15 +48,15 @@ use crate::committed::CommittedLog;
 use files::SubjectIndexFile;
 use filter::SubjectPattern;
 use format::IndexFileReadError;
-use parts::{IndexPartLocation, SubjectIndexPart, SubjectIndexParts};
-use range::{MatchVisitor, NearestMatchCollector};
+use parts::{SubjectIndexSegment, SubjectIndexSegmentLocation, SubjectIndexSegments};
+use range::{NearestSubjectMatchCollector, SubjectMatchVisitor};
 use subscriptions::SubjectSubscriptions;
 
-pub use filter::{InvalidFilter, SubjectFilter};
+pub use filter::{InvalidSubjectFilter, SubjectFilter};
 pub(crate) use page::{LatestSubjectOperation, SubjectListPage};
-pub(crate) use range::{IndexSearchResult, SearchDirection, SearchRange};
+pub(crate) use range::{IndexSearchResult, LogSearchDirection, LogSearchRange};
 pub(crate) use search_many::SubjectSearch;
-pub(crate) use subscriptions::{SubjectSubscriptionHandle, SubscriptionUpdate};
+pub(crate) use subscriptions::{SubjectSubscriptionHandle, SubscriptionMatchHint};
 pub use table::MemtableLimits;
 
 /// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
@@ -100,7 +100,7 @@ struct SubjectIndexInner {
     limits: MemtableLimits,
     log: Box<dyn CommittedLog>,
     stopping: CancellationToken,
-    parts: RwLock<SubjectIndexParts>,
+    parts: RwLock<SubjectIndexSegments>,
     /// False until the files of earlier processes are open. From then on, it announces every change of the sealed parts.
     loaded: watch::Sender<bool>,
     /// The last operation of the head.
@@ -171,7 +171,7 @@ impl SubjectIndex {
             limits: setup.limits,
             log,
             stopping: setup.stopping,
-            parts: RwLock::new(SubjectIndexParts::after(setup.commit)),
+            parts: RwLock::new(SubjectIndexSegments::after(setup.commit)),
             loaded: watch::Sender::new(false),
             indexed: watch::Sender::new(setup.commit.index),
             needed: CancellationToken::new(),
@@ -193,7 +193,7 @@ impl SubjectIndex {
     pub(crate) async fn search(
         &self,
         filter: &SubjectFilter,
-        range: SearchRange,
+        range: LogSearchRange,
         count: usize,
     ) -> Result<IndexSearchResult, IndexShutdownError> {
         self.0.loaded().await?;
@@ -283,7 +283,7 @@ impl SubjectIndexInner {
         let last_of = |(pattern, since): &(SubjectPattern, OperationIndex)| {
             let first = dropped.max(*since).checked_add(1);
             let Some(range) =
-                first.and_then(|first| SearchRange::new(first, through, SearchDirection::Backward))
+                first.and_then(|first| LogSearchRange::new(first, through, LogSearchDirection::Backward))
             else {
                 return Some(None);
             };
@@ -299,7 +299,7 @@ impl SubjectIndexInner {
     }
 
     /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap.
-    fn search(&self, patterns: &[SubjectPattern], range: SearchRange, count: usize) -> IndexSearchResult {
+    fn search(&self, patterns: &[SubjectPattern], range: LogSearchRange, count: usize) -> IndexSearchResult {
         let mut all = self.search_part(patterns, range, count);
         while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
             && let Some(rest) = range.beyond(all.reached)
@@ -318,10 +318,12 @@ impl SubjectIndexInner {
     fn search_part(
         &self,
         patterns: &[SubjectPattern],
-        range: SearchRange,
+        range: LogSearchRange,
         count: usize,
     ) -> IndexSearchResult {
-        match self.visit_part(patterns, range, |part| NearestMatchCollector::new(part, count)) {
+        match self.visit_part(patterns, range, |part| {
+            NearestSubjectMatchCollector::new(part, count)
+        }) {
             Ok(nearest) => nearest.into_result(),
             Err(SubjectIndexGap { reached }) => IndexSearchResult {
                 reached,
@@ -331,11 +333,11 @@ impl SubjectIndexInner {
     }
 
     /// Offers the matches of the part at the start of the range to a visitor, which is made for the range within that part.
-    fn visit_part<V: MatchVisitor>(
+    fn visit_part<V: SubjectMatchVisitor>(
         &self,
         patterns: &[SubjectPattern],
-        range: SearchRange,
-        visitor: impl Fn(SearchRange) -> V,
+        range: LogSearchRange,
+        visitor: impl Fn(LogSearchRange) -> V,
     ) -> Result<V, SubjectIndexGap> {
         let within = |first, last| range.within(first, last).expect("the part is in the range");
         let in_table = |table: &table::SubjectMemtable| {
@@ -349,13 +351,13 @@ impl SubjectIndexInner {
             reached: within(first, last).at(GAP_OPERATIONS_MAX - 1),
         };
         let part = match self.parts().locate(range.at(0)) {
-            IndexPartLocation::Head(table) => return in_table(table),
-            IndexPartLocation::Gap(first, last) => return Err(gap(first, last)),
-            IndexPartLocation::Sealed(part) => part,
+            SubjectIndexSegmentLocation::Head(table) => return in_table(table),
+            SubjectIndexSegmentLocation::Gap(first, last) => return Err(gap(first, last)),
+            SubjectIndexSegmentLocation::Sealed(part) => part,
         };
         let file = match &part {
-            SubjectIndexPart::Table(table) => return in_table(table),
-            SubjectIndexPart::File(file) => file,
+            SubjectIndexSegment::Table(table) => return in_table(table),
+            SubjectIndexSegment::File(file) => file,
         };
         let mut visitor = visitor(within(part.first(), part.last()));
         match patterns
@@ -375,7 +377,7 @@ impl SubjectIndexInner {
         // The file is removed before the gap is announced, because the file that fills the gap may get the same name.
         if self
             .parts_mut()
-            .remove(&[SubjectIndexPart::File(Arc::clone(file))])
+            .remove(&[SubjectIndexSegment::File(Arc::clone(file))])
         {
             self.discard(&file.path, why);
             self.announce();
@@ -413,11 +415,11 @@ impl SubjectIndexInner {
         self.log.dropped().borrow().index
     }
 
-    fn parts(&self) -> RwLockReadGuard<'_, SubjectIndexParts> {
+    fn parts(&self) -> RwLockReadGuard<'_, SubjectIndexSegments> {
         self.parts.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn parts_mut(&self) -> RwLockWriteGuard<'_, SubjectIndexParts> {
+    fn parts_mut(&self) -> RwLockWriteGuard<'_, SubjectIndexSegments> {
         self.parts.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,13 +18,13 @@ const FILE_BYTES_MIN: u64 = 16 << 10;
 
 /// An immutable part of the index, which describes consecutive operations.
 #[derive(Debug, Clone)]
-pub(super) enum SubjectIndexPart {
+pub(super) enum SubjectIndexSegment {
     /// A table in memory that waits to be written.
     Table(Arc<SubjectMemtable>),
     File(Arc<SubjectIndexFile>),
 }
 
-impl SubjectIndexPart {
+impl SubjectIndexSegment {
     pub(super) fn first(&self) -> OperationIndex {
         match self {
             Self::Table(table) => table.first,
@@ -49,23 +49,23 @@ impl SubjectIndexPart {
 }
 
 /// The part of the index that describes an operation.
-pub(super) enum IndexPartLocation<'a> {
+pub(super) enum SubjectIndexSegmentLocation<'a> {
     Head(&'a SubjectMemtable),
-    Sealed(SubjectIndexPart),
+    Sealed(SubjectIndexSegment),
     /// Nothing describes the operations from the first index to the second.
     Gap(OperationIndex, OperationIndex),
 }
 
 /// No two parts describe the same operation. There may be gaps between them.
 #[derive(Debug)]
-pub(super) struct SubjectIndexParts {
+pub(super) struct SubjectIndexSegments {
     /// By their first index, all before `head`.
-    sealed: BTreeMap<OperationIndex, SubjectIndexPart>,
+    sealed: BTreeMap<OperationIndex, SubjectIndexSegment>,
     /// Takes the operations as they are committed.
     pub(super) head: SubjectMemtable,
 }
 
-impl SubjectIndexParts {
+impl SubjectIndexSegments {
     pub(super) fn after(commit: OperationPosition) -> Self {
         Self {
             sealed: BTreeMap::new(),
@@ -73,28 +73,28 @@ impl SubjectIndexParts {
         }
     }
 
-    pub(super) fn locate(&self, index: OperationIndex) -> IndexPartLocation<'_> {
+    pub(super) fn locate(&self, index: OperationIndex) -> SubjectIndexSegmentLocation<'_> {
         if index > self.head.last.index {
-            return IndexPartLocation::Gap(self.head.last.index + 1, OperationIndex::MAX);
+            return SubjectIndexSegmentLocation::Gap(self.head.last.index + 1, OperationIndex::MAX);
         }
         if index >= self.head.first {
-            return IndexPartLocation::Head(&self.head);
+            return SubjectIndexSegmentLocation::Head(&self.head);
         }
         let before = self.sealed.range(..=index).next_back().map(|(_, part)| part);
         if let Some(part) = before.filter(|part| part.last() >= index) {
-            return IndexPartLocation::Sealed(part.clone());
+            return SubjectIndexSegmentLocation::Sealed(part.clone());
         }
         let after = self.sealed.range(index..).next();
-        IndexPartLocation::Gap(
+        SubjectIndexSegmentLocation::Gap(
             before.map_or(OperationIndex(0), |part| part.last() + 1),
             after.map_or(self.head.first, |(first, _)| *first) - 1,
         )
     }
 
     /// Adds a part in a gap.
-    pub(super) fn insert(&mut self, part: SubjectIndexPart) {
+    pub(super) fn insert(&mut self, part: SubjectIndexSegment) {
         assert!(
-            matches!(self.locate(part.first()), IndexPartLocation::Gap(_, last) if part.last() <= last)
+            matches!(self.locate(part.first()), SubjectIndexSegmentLocation::Gap(_, last) if part.last() <= last)
                 && part.last() < self.head.first,
             "the operations {} to {} are described once",
             part.first(),
@@ -104,8 +104,9 @@ impl SubjectIndexParts {
     }
 
     /// Removes these parts, if all are still there.
-    pub(super) fn remove(&mut self, parts: &[SubjectIndexPart]) -> bool {
-        let has = |part: &SubjectIndexPart| self.sealed.get(&part.first()).is_some_and(|held| held.is(part));
+    pub(super) fn remove(&mut self, parts: &[SubjectIndexSegment]) -> bool {
+        let has =
+            |part: &SubjectIndexSegment| self.sealed.get(&part.first()).is_some_and(|held| held.is(part));
         let has_all = parts.iter().all(has);
         if has_all {
             for part in parts {
@@ -116,7 +117,7 @@ impl SubjectIndexParts {
     }
 
     /// The parts that describe only dropped operations. `dropped` is the last operation that the log no longer has.
-    pub(super) fn through(&self, dropped: OperationIndex) -> Vec<SubjectIndexPart> {
+    pub(super) fn through(&self, dropped: OperationIndex) -> Vec<SubjectIndexSegment> {
         let sealed = self.sealed.values();
         sealed
             .take_while(|part| part.last() <= dropped)
@@ -129,7 +130,7 @@ impl SubjectIndexParts {
         &self,
         dropped: OperationIndex,
     ) -> impl Iterator<Item = (OperationIndex, OperationIndex)> {
-        let ends = std::iter::once(dropped).chain(self.sealed.values().map(SubjectIndexPart::last));
+        let ends = std::iter::once(dropped).chain(self.sealed.values().map(SubjectIndexSegment::last));
         let starts = self.sealed.keys().copied().chain([self.head.first]);
         ends.zip(starts)
             .map(move |(end, start)| (end.max(dropped) + 1, start - 1))
@@ -138,8 +139,8 @@ impl SubjectIndexParts {
 
     pub(super) fn files(&self) -> impl Iterator<Item = &Arc<SubjectIndexFile>> {
         self.sealed.values().filter_map(|part| match part {
-            SubjectIndexPart::File(file) => Some(file),
-            SubjectIndexPart::Table(_) => None,
+            SubjectIndexSegment::File(file) => Some(file),
+            SubjectIndexSegment::Table(_) => None,
         })
     }
 
@@ -186,8 +187,8 @@ impl SubjectIndexParts {
 
     fn tables(&self) -> impl Iterator<Item = &Arc<SubjectMemtable>> {
         self.sealed.values().filter_map(|part| match part {
-            SubjectIndexPart::Table(table) => Some(table),
-            SubjectIndexPart::File(_) => None,
+            SubjectIndexSegment::Table(table) => Some(table),
+            SubjectIndexSegment::File(_) => None,
         })
     }
 }

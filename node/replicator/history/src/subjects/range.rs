@@ -11,17 +11,17 @@ const MATCHES_PER_OPERATION: u64 = 8;
 
 /// The order in which a search goes through the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SearchDirection {
+pub(crate) enum LogSearchDirection {
     Forward,
     Backward,
 }
 
 /// The operations that a search goes through: from `first` to `last`, at least one. Its start is `last` if it goes backward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SearchRange {
+pub(crate) struct LogSearchRange {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
-    pub(super) direction: SearchDirection,
+    pub(super) direction: LogSearchDirection,
 }
 
 /// The result of a search, which may end before its range does.
@@ -39,12 +39,12 @@ pub(super) fn is_log_faster(examined: u64, operations: u64) -> bool {
     examined > EXAMINED_MIN && examined / MATCHES_PER_OPERATION > operations
 }
 
-impl SearchRange {
+impl LogSearchRange {
     /// `None` if `first` is after `last`.
     pub(crate) fn new(
         first: OperationIndex,
         last: OperationIndex,
-        direction: SearchDirection,
+        direction: LogSearchDirection,
     ) -> Option<Self> {
         (first <= last).then_some(Self {
             first,
@@ -57,8 +57,8 @@ impl SearchRange {
     pub(super) fn at(self, distance: u64) -> OperationIndex {
         let distance = distance.min(self.last - self.first);
         match self.direction {
-            SearchDirection::Forward => self.first + distance,
-            SearchDirection::Backward => self.last - distance,
+            LogSearchDirection::Forward => self.first + distance,
+            LogSearchDirection::Backward => self.last - distance,
         }
     }
 
@@ -70,8 +70,8 @@ impl SearchRange {
     /// The part that a search has left when it has reached this operation, if any.
     pub(super) fn beyond(self, reached: OperationIndex) -> Option<Self> {
         match self.direction {
-            SearchDirection::Forward => self.within(reached.checked_add(1)?, self.last),
-            SearchDirection::Backward => self.within(self.first, reached.checked_sub(1)?),
+            LogSearchDirection::Forward => self.within(reached.checked_add(1)?, self.last),
+            LogSearchDirection::Backward => self.within(self.first, reached.checked_sub(1)?),
         }
     }
 
@@ -81,9 +81,9 @@ impl SearchRange {
 }
 
 /// Takes the matches of a part of the index, in any order.
-pub(super) trait MatchVisitor {
+pub(super) trait SubjectMatchVisitor {
     /// The order in which the matches of a subject are best offered.
-    fn direction(&self) -> SearchDirection;
+    fn direction(&self) -> LogSearchDirection;
 
     /// Whether to look at matches between `first` and `last`.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool;
@@ -97,8 +97,8 @@ pub(super) trait MatchVisitor {
 
 /// Collects the matches that are nearest to the start of a range, whatever the order in which they come.
 #[derive(Debug)]
-pub(super) struct NearestMatchCollector {
-    range: SearchRange,
+pub(super) struct NearestSubjectMatchCollector {
+    range: LogSearchRange,
     count: usize,
     /// From the start of the range; at most `count`.
     distances: BinaryHeap<u64>,
@@ -106,8 +106,8 @@ pub(super) struct NearestMatchCollector {
     is_abandoned: bool,
 }
 
-impl NearestMatchCollector {
-    pub(super) fn new(range: SearchRange, count: usize) -> Self {
+impl NearestSubjectMatchCollector {
+    pub(super) fn new(range: LogSearchRange, count: usize) -> Self {
         assert!(count > 0, "a search looks for something");
         Self {
             range,
@@ -137,8 +137,8 @@ impl NearestMatchCollector {
     }
 }
 
-impl MatchVisitor for NearestMatchCollector {
-    fn direction(&self) -> SearchDirection {
+impl SubjectMatchVisitor for NearestSubjectMatchCollector {
+    fn direction(&self) -> LogSearchDirection {
         self.range.direction
     }
 
@@ -172,8 +172,8 @@ impl MatchVisitor for NearestMatchCollector {
         let to = ascending.partition_point(|index| *index <= self.range.last);
         let count = self.count.min(to - from);
         let nearest = match self.range.direction {
-            SearchDirection::Forward => &ascending[from..from + count],
-            SearchDirection::Backward => &ascending[to - count..to],
+            LogSearchDirection::Forward => &ascending[from..from + count],
+            LogSearchDirection::Backward => &ascending[to - count..to],
         };
         for index in nearest {
             self.offer(*index);

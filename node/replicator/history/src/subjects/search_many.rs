@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::timeout;
 
-use super::{IndexShutdownError, SearchRange, SubjectFilter, SubjectIndex, SubjectIndexInner, in_slot};
+use super::{IndexShutdownError, LogSearchRange, SubjectFilter, SubjectIndex, SubjectIndexInner, in_slot};
 
 /// The index follows each commit within a moment. If it takes longer than this, it is catching up, and a read of the log is quicker.
 const INDEXING_WAIT_MAX: Duration = Duration::from_millis(50);
@@ -16,7 +16,7 @@ const INDEXING_WAIT_MAX: Duration = Duration::from_millis(50);
 pub(crate) struct SubjectSearch {
     pub(crate) filter: SubjectFilter,
     /// `None` if the range is empty.
-    pub(crate) range: Option<SearchRange>,
+    pub(crate) range: Option<LogSearchRange>,
     pub(crate) count: usize,
 }
 

@@ -32,20 +32,20 @@ struct SubscriberRegistry {
 struct SubjectSubscriber {
     /// The subscriber learns of the operations after this.
     since: OperationIndex,
-    matches: Option<NewMatches>,
+    matches: Option<SubscriptionMatchRange>,
     wake: Arc<Notify>,
 }
 
 /// The operations between which all new matches lie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct NewMatches {
+struct SubscriptionMatchRange {
     first: OperationIndex,
     last: OperationIndex,
 }
 
 /// A subscription's knowledge of the operations from an index on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SubscriptionUpdate {
+pub(crate) enum SubscriptionMatchHint {
     /// None before this has matched. From here on, any may have.
     MatchesFrom(OperationIndex),
     /// None up to here has matched, and the subscription is woken for those after it.
@@ -126,7 +126,7 @@ impl SubjectSubscriptions {
                 let subscriber = registry.subscribers.get_mut(id);
                 subscriber
                     .expect("patterns go with their subscriber")
-                    .notify(NewMatches { first, last });
+                    .notify(SubscriptionMatchRange { first, last });
             }
         }
     }
@@ -136,7 +136,7 @@ impl SubjectSubscriptions {
         let mut registry = self.registry();
         let first = std::mem::replace(&mut registry.through, last) + 1;
         for subscriber in registry.subscribers.values_mut() {
-            subscriber.notify(NewMatches { first, last });
+            subscriber.notify(SubscriptionMatchRange { first, last });
         }
     }
 
@@ -146,7 +146,7 @@ impl SubjectSubscriptions {
 }
 
 impl SubjectSubscriber {
-    fn notify(&mut self, new: NewMatches) {
+    fn notify(&mut self, new: SubscriptionMatchRange) {
         let matches = self.matches.get_or_insert(new);
         matches.first = matches.first.min(new.first);
         matches.last = matches.last.max(new.last);
@@ -156,17 +156,17 @@ impl SubjectSubscriber {
 
 impl SubjectSubscriptionHandle {
     /// Returns what is known about matches from `next` on. Matches before it are forgotten.
-    pub(crate) fn update_from(&self, next: OperationIndex) -> SubscriptionUpdate {
+    pub(crate) fn update_from(&self, next: OperationIndex) -> SubscriptionMatchHint {
         let mut registry = self.all.registry();
         let through = registry.through;
         let subscriber = registry.subscribers.get_mut(&self.id);
         let Some(subscriber) = subscriber.filter(|subscriber| next > subscriber.since) else {
-            return SubscriptionUpdate::MatchesFrom(next);
+            return SubscriptionMatchHint::MatchesFrom(next);
         };
         subscriber.matches.take_if(|matches| matches.last < next);
         let matches = subscriber.matches;
-        matches.map_or(SubscriptionUpdate::NoMatchThrough(through), |matches| {
-            SubscriptionUpdate::MatchesFrom(matches.first)
+        matches.map_or(SubscriptionMatchHint::NoMatchThrough(through), |matches| {
+            SubscriptionMatchHint::MatchesFrom(matches.first)
         })
     }
 

@@ -10,7 +10,7 @@ use raftlog_time::UnixMicros;
 
 use super::filter::SubjectPattern;
 use super::page::{LatestSubjectOperation, SubjectListPage};
-use super::range::MatchVisitor;
+use super::range::SubjectMatchVisitor;
 
 /// The memory for a subject, without its text.
 const SUBJECT_BYTES: usize = 136;
@@ -145,7 +145,7 @@ impl SubjectMemtable {
         }
     }
 
-    pub(super) fn search(&self, pattern: &SubjectPattern, visitor: &mut impl MatchVisitor) {
+    pub(super) fn search(&self, pattern: &SubjectPattern, visitor: &mut impl SubjectMatchVisitor) {
         let from = (Bound::Included(&*pattern.text), Bound::Unbounded);
         for (subject, operations) in self.subjects.range::<[u8], _>(from) {
             if !pattern.matches(subject) || !visitor.wants(self.first, self.last.index) {

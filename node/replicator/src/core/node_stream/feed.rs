@@ -25,7 +25,7 @@ pub(in crate::core) enum FeedRejection {
 }
 
 /// The state in which the node's start message leaves the stream.
-pub(super) enum FeedStartOutcome {
+pub(super) enum NodeStreamStartOutcome {
     /// Both logs agree up to this index, and operations follow.
     AgreedThrough(OperationIndex),
     /// A snapshot follows. It replaces the log, or only the state of an executor that needs one.
@@ -41,7 +41,7 @@ pub(super) fn reconcile(
     action: ReplicatorStartAction,
     needs_state: bool,
     effects: &mut Vec<ReplicatorCoreEffect>,
-) -> Result<FeedStartOutcome, FeedRejection> {
+) -> Result<NodeStreamStartOutcome, FeedRejection> {
     let node = config.log.node;
     let last = log.last().index;
     let commit = log.commit().index;
@@ -51,7 +51,7 @@ pub(super) fn reconcile(
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
-        ReplicatorStartAction::WaitUntil(_) => Ok(FeedStartOutcome::AgreedThrough(commit)),
+        ReplicatorStartAction::WaitUntil(_) => Ok(NodeStreamStartOutcome::AgreedThrough(commit)),
         ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
             if log.retains_all() && position.index > commit && commit > log.base().index =>
         {
@@ -66,20 +66,20 @@ pub(super) fn reconcile(
             let snapshot_index_min = needs_state.then_some(log.base().index);
             check_position(position, commit, snapshot_index_min)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
-                .map(FeedStartOutcome::Snapshot)
+                .map(NodeStreamStartOutcome::Snapshot)
                 .map_err(FeedRejection::Protocol)
         }
         ReplicatorStartAction::BeginAfter(position)
             if position.index > commit && commit == log.base().index =>
         {
-            Ok(FeedStartOutcome::LaterBeginning)
+            Ok(NodeStreamStartOutcome::LaterBeginning)
         }
         ReplicatorStartAction::BeginAfter(position) => Err(FeedRejection::Protocol(anyhow!(
             "it begins the history after index {}, but this replicator has committed {commit}",
             position.index
         ))),
         ReplicatorStartAction::ResumeFrom(from) if from > commit && from <= last + 1 => {
-            Ok(FeedStartOutcome::AgreedThrough(from - 1))
+            Ok(NodeStreamStartOutcome::AgreedThrough(from - 1))
         }
         ReplicatorStartAction::ResumeFrom(from) => Err(FeedRejection::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
@@ -96,7 +96,7 @@ pub(super) fn reconcile(
         ))),
         ReplicatorStartAction::TruncateTo(to) => {
             log.truncate(to + 1, effects);
-            Ok(FeedStartOutcome::AgreedThrough(to))
+            Ok(NodeStreamStartOutcome::AgreedThrough(to))
         }
     }
 }

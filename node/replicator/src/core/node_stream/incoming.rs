@@ -50,7 +50,7 @@ enum IncomingSnapshotTarget {
 
 /// The executor that may get the state.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SnapshotRecipient {
+pub(super) struct ExecutorRestoreTarget {
     /// The ID that its restore would have.
     pub(super) restore: u64,
     /// The last operation in its state, if execution can continue after it.
@@ -123,7 +123,7 @@ impl IncomingSnapshot {
         &mut self,
         offset: u64,
         mut data: Bytes,
-        recipient: SnapshotRecipient,
+        recipient: ExecutorRestoreTarget,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) -> anyhow::Result<bool> {
         self.count(offset, data.len())?;
@@ -164,8 +164,8 @@ impl IncomingSnapshot {
     }
 
     /// An executor that already has all operations in the snapshot keeps its state.
-    fn decide_target(&mut self, recipient: SnapshotRecipient, effects: &mut Vec<ReplicatorCoreEffect>) {
-        let SnapshotRecipient {
+    fn decide_target(&mut self, recipient: ExecutorRestoreTarget, effects: &mut Vec<ReplicatorCoreEffect>) {
+        let ExecutorRestoreTarget {
             restore,
             applied,
             cluster,

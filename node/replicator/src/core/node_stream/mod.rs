@@ -17,15 +17,15 @@ use raftlog_replicate_log::{
 
 use super::config::ReplicatorCoreConfig;
 use super::effect::{
-    NodeStreamRejection, OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorTraceLine,
+    NodeStreamRejection, OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorProgressMessage,
 };
-use feed::{FeedRejection, FeedStartOutcome};
-use incoming::{IncomingSnapshot, SnapshotRecipient};
+use feed::{FeedRejection, NodeStreamStartOutcome};
+use incoming::{ExecutorRestoreTarget, IncomingSnapshot};
 
 /// The node's open stream, if any, and the facts that outlast a stream.
 #[derive(Debug, Default)]
-pub(super) struct NodeLink {
-    stream: Option<NodeStream>,
+pub(super) struct NodeConnectionState {
+    stream: Option<InboundNodeStreamState>,
     /// The cluster that the last node's cluster was recovered from, if any.
     parent: Option<RecoverySourceCluster>,
     /// Why the last node was rejected; absent while a stream is open.
@@ -38,7 +38,7 @@ pub(super) struct NodeLink {
 }
 
 #[derive(Debug)]
-struct NodeStream {
+struct InboundNodeStreamState {
     id: ReplicatorStreamId,
     cluster: ClusterId,
     member: MemberId,
@@ -55,7 +55,7 @@ struct NodeStream {
     reported: Option<ReplicatorProgress>,
 }
 
-impl NodeLink {
+impl NodeConnectionState {
     pub(super) fn assert_invariants(&self, log: &ReplicatorLog) {
         if let Some(stream) = &self.stream
             && let Some(agreed) = stream.agreed
@@ -114,7 +114,7 @@ impl NodeLink {
     pub(super) fn open(&mut self, id: ReplicatorStreamId, hello: &NodeHandshake) {
         self.rejected = None;
         self.parent = hello.parent;
-        self.stream = Some(NodeStream {
+        self.stream = Some(InboundNodeStreamState {
             id,
             cluster: hello.cluster_id,
             member: hello.member_id,
@@ -157,16 +157,16 @@ impl NodeLink {
     ) -> Result<(), FeedRejection> {
         if let Some(stream) = &mut self.stream {
             match feed::reconcile(log, config, action, needs_state, effects)? {
-                FeedStartOutcome::AgreedThrough(index) => {
+                NodeStreamStartOutcome::AgreedThrough(index) => {
                     stream.agreed = Some(index);
                     stream.incoming = None;
                 }
-                FeedStartOutcome::LaterBeginning => {
+                NodeStreamStartOutcome::LaterBeginning => {
                     stream.agreed = None;
                     stream.incoming = None;
                     stream.installing = true;
                 }
-                FeedStartOutcome::Snapshot(incoming) => {
+                NodeStreamStartOutcome::Snapshot(incoming) => {
                     stream.agreed = None;
                     stream.incoming = Some(incoming);
                 }
@@ -190,9 +190,11 @@ impl NodeLink {
             )));
         };
         if !operations.is_empty() {
-            effects.push(ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Replicated {
-                from: config.log.node,
-            }));
+            effects.push(ReplicatorCoreEffect::Trace(
+                ReplicatorProgressMessage::Replicated {
+                    from: config.log.node,
+                },
+            ));
         }
         *agreed = feed::append_all(log, config.log.node, *agreed, operations, effects)?;
         Ok(*agreed)
@@ -253,7 +255,7 @@ impl NodeLink {
         cluster: Option<ClusterId>,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) -> Result<bool, FeedRejection> {
-        let recipient = SnapshotRecipient {
+        let recipient = ExecutorRestoreTarget {
             restore: self.restores + 1,
             applied,
             commit,
@@ -296,7 +298,7 @@ impl NodeLink {
             .map_err(|why| NodeStreamRejection::NotRestored { why: why.to_string() })
     }
 
-    /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeLink::installed`].
+    /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeConnectionState::installed`].
     pub(super) fn take_complete(&mut self, commit: OperationIndex) -> Option<IncomingSnapshot> {
         let stream = self.stream.as_mut()?;
         let snapshot = stream.incoming.take_if(|incoming| incoming.is_complete())?;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::ExecutionConfig;
-use raftlog_history::{FetchError, LogConfig, RetentionLimits};
+use raftlog_history::{OperationFetchError, ReplicatorLogConfig, RetentionLimits};
 use raftlog_raft::ids::OperationIndex;
 use rand::{Rng as _, RngExt as _};
 
 use super::rig::{NODE, ReplicatorFixture, follows};
 use crate::core::{
-    ExecutorSnapshotDescriptor, FetchId, LogOperation, OperationPosition, ReplicatorCoreConfig,
+    ExecutorSnapshotDescriptor, LogOperation, OperationFetchId, OperationPosition, ReplicatorCoreConfig,
     ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
@@ -22,7 +22,7 @@ const SEED: &str = "REPLICATOR_SEED";
 const STATE: &[u8] = &[1, 1];
 
 /// The node's log, of which `commit` is committed, and up to `fed` was sent on the open stream.
-struct SimFeedingNode {
+struct SimUpstreamNode {
     log: Vec<LogOperation>,
     commit: u64,
     fed: u64,
@@ -44,7 +44,7 @@ struct SimSnapshotTransfer {
     sent: usize,
 }
 
-impl SimFeedingNode {
+impl SimUpstreamNode {
     fn position(&self, index: u64) -> OperationPosition {
         match index {
             0 => OperationPosition::default(),
@@ -205,7 +205,7 @@ impl SimFeedingNode {
 /// were restored and taken.
 fn run(seed: u64) -> (bool, bool, bool) {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 8 << 10,
             trailing_bytes: Some(0),
             unpersisted_bytes_max: 256 << 10,
@@ -215,7 +215,7 @@ fn run(seed: u64) -> (bool, bool, bool) {
                 ..RetentionLimits::default()
             },
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
             executing_bytes_max: 16 << 10,
@@ -224,7 +224,7 @@ fn run(seed: u64) -> (bool, bool, bool) {
         ..ReplicatorCoreConfig::new(NODE)
     };
     let mut fixture = ReplicatorFixture::with(config, seed);
-    let mut cluster = SimFeedingNode {
+    let mut cluster = SimUpstreamNode {
         log: Vec::new(),
         commit: 0,
         fed: 0,
@@ -320,7 +320,7 @@ fn read_all(fixture: &mut ReplicatorFixture, log: &[LogOperation]) {
     while next <= OperationIndex(log.len() as u64) {
         fixture.take_other_effects();
         fixture.handle(ReplicatorCoreEvent::Fetch {
-            id: FetchId(1),
+            id: OperationFetchId(1),
             from: next,
             to: OperationIndex::MAX,
             bytes_max: 100_000,
@@ -340,7 +340,10 @@ fn read_all(fixture: &mut ReplicatorFixture, log: &[LogOperation]) {
                 next += operations.len() as u64;
             }
             Err(error) => {
-                assert_eq!((error, next), (FetchError::Compacted { first }, first - 1));
+                assert_eq!(
+                    (error, next),
+                    (OperationFetchError::Compacted { first }, first - 1)
+                );
                 next = first;
             }
         }

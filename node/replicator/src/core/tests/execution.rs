@@ -1,7 +1,7 @@
 //! Execution of committed operations in order, with limits, and with reads from disk.
 
 use raftlog_executors::{ExecutionConfig, ExecutorEvent};
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
@@ -61,10 +61,10 @@ fn progress_that_only_confirms_operations_waits_for_the_executor_or_the_next_wri
 #[test]
 fn slow_executor_delays_only_execution() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 4 << 10,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
             executing_operations_max: 8,
@@ -100,10 +100,10 @@ fn slow_executor_delays_only_execution() {
 #[test]
 fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 0,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     };
@@ -177,9 +177,9 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
 #[test]
 fn runs_are_limited_in_bytes_but_never_empty() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
             executing_bytes_max: 10_000,

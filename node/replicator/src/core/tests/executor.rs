@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftlog_executors::{
     ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorRequest, ExecutorSnapshotState, SnapshotToRestore,
 };
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
@@ -17,11 +17,11 @@ use crate::core::{
 
 fn state_machine() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 64 << 10,
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
             executor: ExecutorKind::StateMachine,

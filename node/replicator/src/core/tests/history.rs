@@ -1,6 +1,6 @@
 //! A replicator that keeps all operations.
 
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 
@@ -14,13 +14,13 @@ use crate::core::{
 /// Without `retain_all`, hardly anything would be kept.
 fn config() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             retain_all: true,
             cache_bytes: 64 << 10,
             trailing_bytes: Some(0),
             unexecuted_bytes_max: Some(0),
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     }

@@ -1,7 +1,7 @@
 //! Execution only at the leader's replicator: which replicator executes, and where it continues.
 
-use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent};
-use raftlog_history::LogConfig;
+use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorPlacement};
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
@@ -12,14 +12,14 @@ use crate::core::{
 
 fn on_leader() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 0,
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
-            execute_on: ExecuteOn::Leader,
+            execute_on: ExecutorPlacement::Leader,
             ..ExecutionConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
@@ -105,7 +105,7 @@ fn leadership_is_received_however_many_operations_wait() {
 #[test]
 fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             unpersisted_bytes_max: 256 << 10,
             ..on_leader().log
         },
@@ -361,14 +361,14 @@ fn switching_execute_on_repeats_no_operation() {
     let ours = log(&[1; 9]);
     let (mut fixture, _) = ReplicatorFixture::holding(&ours[..5], 5);
     assert_eq!(fixture.executed_indexes, [1, 2, 3, 4, 5]);
-    fixture.config.execution.execute_on = ExecuteOn::Leader;
+    fixture.config.execution.execute_on = ExecutorPlacement::Leader;
     fixture.restart_after_kill();
     fixture.executed_indexes.clear();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(6)), 5);
     fixture.feed(stream, &ours[5..], 9);
     leading(&mut fixture, stream, Some(2), 0);
     assert_eq!(executed(&mut fixture), [6, 7, 8, 9]);
-    fixture.config.execution.execute_on = ExecuteOn::EveryNode;
+    fixture.config.execution.execute_on = ExecutorPlacement::EveryNode;
     fixture.restart_after_kill();
     fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(executed(&mut fixture).is_empty());

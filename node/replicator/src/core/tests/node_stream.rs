@@ -7,8 +7,8 @@ use raftlog_raft::ids::OperationIndex;
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
     LogOperation, NodeStreamRejection, OperationPosition, RecoverySourceCluster, ReplicatorCoreEffect,
-    ReplicatorCoreEvent, ReplicatorCoreStatus, ReplicatorNotice, ReplicatorPosition, ReplicatorStartAction,
-    ReplicatorStreamId, ReplicatorTraceLine, ToReplicator,
+    ReplicatorCoreEvent, ReplicatorCoreStatus, ReplicatorNotice, ReplicatorPosition,
+    ReplicatorProgressMessage, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 /// The replicator's reaction.
@@ -502,10 +502,10 @@ fn log_lines_are_in_order() {
         .effects()
         .into_iter()
         .filter_map(|effect| match effect {
-            ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Replicated { from }) => {
+            ReplicatorCoreEffect::Trace(ReplicatorProgressMessage::Replicated { from }) => {
                 Some(format!("replicated {from}"))
             }
-            ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Committed { commit, total }) => {
+            ReplicatorCoreEffect::Trace(ReplicatorProgressMessage::Committed { commit, total }) => {
                 Some(format!("commit {commit} of {total}"))
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_executors::scheduler::{
-    ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, ParkedState, ParkedStatus,
-    SchedulerParkingChange, SchedulerReport,
+    DeliveryProgressReport, ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection,
+    ParkedRetryStatus, ParkedState, SchedulerParkingChange,
 };
 use raftlog_executors::{
-    ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorRequest, ExecutorSnapshotState,
-    ParkingObstacle,
+    ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorPlacement, ExecutorRequest, ExecutorSnapshotState,
+    OperationParkingBlockedReason,
 };
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{CommittedParkedOperations, NotExecutedReason};
 use raftlog_storage::DataFileName;
@@ -23,13 +23,13 @@ use crate::core::{
     ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
-fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
+fn config(execute_on: ExecutorPlacement) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 0,
             write_bytes: 100,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
             executor: ExecutorKind::Http,
@@ -51,9 +51,9 @@ fn fed(config: ReplicatorCoreConfig, operations: &[LogOperation]) -> (Replicator
 
 fn report(fixture: &mut ReplicatorFixture, changes: impl IntoIterator<Item = SchedulerParkingChange>) {
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(
-        SchedulerReport {
+        DeliveryProgressReport {
             changes: changes.into_iter().collect(),
-            ..SchedulerReport::default()
+            ..DeliveryProgressReport::default()
         },
     )));
 }
@@ -61,7 +61,7 @@ fn report(fixture: &mut ReplicatorFixture, changes: impl IntoIterator<Item = Sch
 fn parked(operation: &LogOperation) -> SchedulerParkingChange {
     SchedulerParkingChange::Parked {
         operation: operation.clone(),
-        status: ParkedStatus::default(),
+        status: ParkedRetryStatus::default(),
     }
 }
 
@@ -130,7 +130,7 @@ fn copy_bytes(fixture: &ReplicatorFixture) -> usize {
 fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
     let operations = log(&[1; 12]);
     for steps in 0.. {
-        let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+        let (mut fixture, _) = fed(config(ExecutorPlacement::EveryNode), &operations);
         report(&mut fixture, operations.iter().map(parked));
         fixture.execute_step();
         let mut has_released = false;
@@ -166,12 +166,12 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
 #[test]
 fn the_counts_do_not_wait_for_the_save() {
     let operations = log(&[1; 4]);
-    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecutorPlacement::EveryNode), &operations);
     let becomes = |index, state| SchedulerParkingChange::Status {
         index: OperationIndex(index),
-        status: ParkedStatus {
+        status: ParkedRetryStatus {
             state,
-            ..ParkedStatus::default()
+            ..ParkedRetryStatus::default()
         },
     };
     for (change, expected) in [
@@ -197,7 +197,7 @@ fn the_counts_do_not_wait_for_the_save() {
 #[test]
 fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
     let operations = log(&[1; 2]);
-    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecutorPlacement::EveryNode), &operations);
     while fixture.disk_step() || fixture.wake_step() {}
     fixture.disk.limit_to(fixture.disk.used_bytes());
     let id = ExecutorCommandId(7);
@@ -206,10 +206,10 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
         ExecutorAdminCommand::Retry(ParkedOperationSelection::All),
     )));
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(
-        SchedulerReport {
+        DeliveryProgressReport {
             changes: vec![parked(&operations[0])],
             responses: vec![(id, Ok(1))],
-            ..SchedulerReport::default()
+            ..DeliveryProgressReport::default()
         },
     )));
     fixture.execute_step();
@@ -218,7 +218,10 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
         while fixture.disk_step() {}
     }
     assert_eq!(fixture.progress.durable_executed_index, OperationIndex(0));
-    assert_eq!(fixture.core.parking().status().1, Some(ParkingObstacle::DiskFull));
+    assert_eq!(
+        fixture.core.parking().status().1,
+        Some(OperationParkingBlockedReason::DiskFull)
+    );
     assert!(matches!(
         fixture.take_other_effects().last(),
         Some(ReplicatorCoreEffect::Executor(ExecutorRequest::MayPark(false)))
@@ -238,7 +241,7 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
 #[test]
 fn a_corrupt_or_missing_copy_is_refused_at_the_start() {
     let operations = log(&[1]);
-    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecutorPlacement::EveryNode), &operations);
     report(&mut fixture, operations.iter().map(parked));
     fixture.settle();
     let file = DataFileName::named("parked-a");
@@ -258,7 +261,7 @@ fn a_corrupt_or_missing_copy_is_refused_at_the_start() {
 #[test]
 fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
     let operations = log(&[1; 5]);
-    let (mut follower, stream) = fed(config(ExecuteOn::Leader), &operations);
+    let (mut follower, stream) = fed(config(ExecutorPlacement::Leader), &operations);
     follower.settle();
     mark(&mut follower, stream, (None, 4), Some(&[2, 5]));
     assert_eq!(
@@ -278,7 +281,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
     let state = Bytes::from([&head[..], follower.disk.content(file).unwrap()].concat());
 
     for length in [state.len() - 1, state.len()] {
-        let mut fixture = ReplicatorFixture::with(config(ExecuteOn::Leader), 2);
+        let mut fixture = ReplicatorFixture::with(config(ExecutorPlacement::Leader), 2);
         let position = snapshot.position;
         let size = length as u64;
         let stream = fixture.started(
@@ -324,14 +327,14 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
 
 #[test]
 fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
-    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &log(&[1; 3]));
     mark(&mut fixture, stream, (Some(1), 1), None);
     fixture.settle();
     let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(fixture.take_other_effects().iter().any(rejects));
     assert_eq!(
         fixture.core.parking().status().1,
-        Some(ParkingObstacle::FeatureLevel)
+        Some(OperationParkingBlockedReason::FeatureLevel)
     );
     assert_eq!(
         [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
@@ -348,7 +351,7 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
 #[test]
 fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     let old = log(&[1, 2]);
-    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &old[..1]);
+    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &old[..1]);
     fixture.feed(stream, &[follows_at(old[0].position(), 10, "timed")], 1);
     fixture.settle();
     fixture.restart_after_kill();
@@ -362,7 +365,7 @@ fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     assert!(fixture.take_other_effects().iter().any(rejects));
     assert_eq!(
         fixture.core.parking().status().1,
-        Some(ParkingObstacle::FeatureLevel)
+        Some(OperationParkingBlockedReason::FeatureLevel)
     );
 }
 
@@ -371,9 +374,9 @@ fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
     let config = ReplicatorCoreConfig {
         execution: ExecutionConfig {
             parks: false,
-            ..config(ExecuteOn::Leader).execution
+            ..config(ExecutorPlacement::Leader).execution
         },
-        ..config(ExecuteOn::Leader)
+        ..config(ExecutorPlacement::Leader)
     };
     let (mut fixture, stream) = fed(config, &log(&[1; 3]));
     mark(&mut fixture, stream, (Some(1), 2), Some(&[1]));
@@ -384,7 +387,7 @@ fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
     );
     assert_eq!(
         fixture.core.parking().status().1,
-        Some(ParkingObstacle::FlagMissing)
+        Some(OperationParkingBlockedReason::FlagMissing)
     );
     assert!(copy_bytes(&fixture) > 0);
 }
@@ -392,7 +395,7 @@ fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
 #[test]
 fn a_load_is_answered_although_its_operation_is_dropped_before_it_has_a_copy() {
     let operations = log(&[1; 2]);
-    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecutorPlacement::EveryNode), &operations);
     // A save of the first operation keeps the store busy.
     report(&mut fixture, [parked(&operations[0])]);
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
@@ -414,9 +417,9 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
     let config = ReplicatorCoreConfig {
         execution: ExecutionConfig {
             parks: false,
-            ..config(ExecuteOn::EveryNode).execution
+            ..config(ExecutorPlacement::EveryNode).execution
         },
-        ..config(ExecuteOn::EveryNode)
+        ..config(ExecutorPlacement::EveryNode)
     };
     for (skips, first) in [
         (vec![], NotExecutedReason::Unknown),
@@ -447,7 +450,7 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     operations.push(follows_at(operations[1].position(), 10, "timed"));
     let causes =
         |fixture: &ReplicatorFixture| [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index)));
-    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &operations);
+    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &operations);
     mark(&mut fixture, stream, (None, 1), None);
     fixture.settle();
     fixture.restart_after_kill();
@@ -478,7 +481,7 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
 
 #[test]
 fn drops_and_skips_are_shown_only_once_they_are_committed() {
-    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &log(&[1; 3]));
     mark(&mut fixture, stream, (Some(1), 1), Some(&[1]));
     fixture.settle();
     let dropped = OperationIndex(1);
@@ -541,7 +544,7 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
 
 #[test]
 fn the_set_is_current_only_once_the_node_has_said_that_it_leads() {
-    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &log(&[1; 3]));
     mark(&mut fixture, stream, (None, 1), Some(&[1]));
     fixture.settle();
     let first = OperationIndex(1);
@@ -558,7 +561,7 @@ fn the_set_is_current_only_once_the_node_has_said_that_it_leads() {
 #[test]
 fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
     let operations = log(&[1]);
-    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecutorPlacement::EveryNode), &operations);
     report(&mut fixture, operations.iter().map(parked));
     fixture.settle();
     let failure = |fixture: &ReplicatorFixture| {
@@ -572,7 +575,7 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
         (status.attempts, status.error)
     };
     for (attempts, error) in [(1, "500"), (2, "502")] {
-        let status = ParkedStatus {
+        let status = ParkedRetryStatus {
             state: ParkedState::Retrying,
             attempts,
             error: error.to_owned(),

@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 
 use raftlog_application::restored::id_after_erasure;
 use raftlog_history::{
-    ForkExecutionPolicy, HistoryForkPoint, OfflineHistory, OfflineHistoryError, SharedHistoryOutcome, fork,
-    keep_shared,
+    HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError, RecoveryReexecutionPolicy,
+    TruncateAtForkOutcome, fork, keep_shared,
 };
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::simulated::MemoryDisk;
@@ -35,15 +35,15 @@ fn keep(
     old: &mut MemoryDisk,
     new: &mut dyn DiskBackend,
     fork: HistoryForkPoint,
-) -> Result<SharedHistoryOutcome, OfflineHistoryError> {
-    keep_shared(old, new, fork, ForkExecutionPolicy::Kept, &mut |_| false)
+) -> Result<TruncateAtForkOutcome, OfflineReplicatorLogError> {
+    keep_shared(old, new, fork, RecoveryReexecutionPolicy::Kept, &mut |_| false)
 }
 
 fn empty_disk() -> MemoryDisk {
     MemoryDisk::new(64 << 20)
 }
 
-fn continue_after(fixture: &mut ReplicatorFixture, fork: HistoryForkPoint) -> SharedHistoryOutcome {
+fn continue_after(fixture: &mut ReplicatorFixture, fork: HistoryForkPoint) -> TruncateAtForkOutcome {
     let mut old = std::mem::replace(&mut fixture.disk, empty_disk());
     let fsyncs = old.fsyncs();
     let kept = keep(&mut old, &mut fixture.disk, fork).unwrap();
@@ -87,7 +87,7 @@ fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
         let last = log[shared - 1].position();
         assert_eq!(
             continue_after(&mut fixture, fork_at(&log[shared - 1])),
-            SharedHistoryOutcome::Through(last.index)
+            TruncateAtForkOutcome::Through(last.index)
         );
         assert_eq!(kept(&fixture).kept_through, last.index);
         assert_eq!(fixture.core.status().attributes_from, OperationIndex(1));
@@ -114,7 +114,7 @@ fn nothing_is_kept_of_another_history() {
     let mut fixture = sealed(&events("order", 25), 1);
     assert_eq!(
         continue_after(&mut fixture, fork_at(&events("other", 25)[21])),
-        SharedHistoryOutcome::Nothing
+        TruncateAtForkOutcome::Nothing
     );
     assert_eq!(fixture.core.cluster(), None);
 }
@@ -128,7 +128,7 @@ fn history_that_cannot_be_compared_stays_with_the_old_cluster() {
     for mut fixture in [unwritten, damaged] {
         assert_eq!(
             continue_after(&mut fixture, fork_at(&log[24])),
-            SharedHistoryOutcome::Through(log[19].index)
+            TruncateAtForkOutcome::Through(log[19].index)
         );
         assert_eq!(fixture.core.cluster(), Some(cluster(1)));
         assert_readable(&mut fixture, &log[..20]);
@@ -143,7 +143,7 @@ fn damaged_chunks_do_not_cost_the_others() {
     fixture.disk.corrupt_byte(chunk(21, 30), 20);
     assert_eq!(
         continue_after(&mut fixture, fork_at(&log[34])),
-        SharedHistoryOutcome::Through(log[34].index)
+        TruncateAtForkOutcome::Through(log[34].index)
     );
     assert_readable(&mut fixture, &log[10..20]);
     assert_readable(&mut fixture, &log[30..35]);
@@ -153,10 +153,10 @@ fn damaged_chunks_do_not_cost_the_others() {
 
 #[test]
 fn history_without_an_identity_file_is_not_taken_for_an_empty_directory() {
-    assert!(OfflineHistory::open(&mut empty_disk()).unwrap().is_none());
+    assert!(OfflineReplicatorLog::open(&mut empty_disk()).unwrap().is_none());
     let mut fixture = sealed(&events("order", 15), 1);
     fixture.disk.remove(DataFileName::named("identity"));
-    assert!(OfflineHistory::open(&mut fixture.disk).is_err());
+    assert!(OfflineReplicatorLog::open(&mut fixture.disk).is_err());
 }
 
 /// A disk whose process dies during a change.
@@ -199,7 +199,7 @@ fn no_crash_loses_shared_history() {
             if keep(&mut old, &mut dying, fork).is_ok() {
                 assert_eq!(
                     keep(&mut old, &mut fixture.disk, fork).unwrap(),
-                    SharedHistoryOutcome::AlreadyComplete
+                    TruncateAtForkOutcome::AlreadyComplete
                 );
                 break;
             }
@@ -247,20 +247,20 @@ fn start_completes_an_interrupted_fork_and_links_the_chunks() {
         assert_eq!(fork::is_interrupted(directory).unwrap(), steps_done >= 1);
 
         for expected in [
-            Some((aside.clone(), SharedHistoryOutcome::Through(log[24].index))),
+            Some((aside.clone(), TruncateAtForkOutcome::Through(log[24].index))),
             None,
         ] {
             let mut disk = FileSystemDiskBackend::open(directory).unwrap();
             fork::move_aside(directory).unwrap();
             assert_eq!(
-                fork::complete(directory, &mut disk, ForkExecutionPolicy::Repeated).unwrap(),
+                fork::complete(directory, &mut disk, RecoveryReexecutionPolicy::Repeated).unwrap(),
                 expected
             );
         }
         assert_eq!(fs::metadata(directory.join(&first)).unwrap().nlink(), 2);
         for (path, last) in [(directory, 25), (&aside, 35)] {
             let mut disk = FileSystemDiskBackend::open(path).unwrap();
-            let mut history = OfflineHistory::open(&mut disk).unwrap().unwrap();
+            let mut history = OfflineReplicatorLog::open(&mut disk).unwrap().unwrap();
             assert_eq!(history.commit(), OperationIndex(last));
             assert_eq!(history.damaged_chunks().unwrap(), []);
         }

@@ -1,18 +1,18 @@
 //! Requests of clients: committed operations, and read indexes for linearizable reads.
 
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, log};
 use crate::core::{
-    FetchId, NodeStreamRejection, ReadIndexError, ReadIndexId, ReplicatorCoreConfig, ReplicatorCoreEffect,
-    ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
+    NodeStreamRejection, OperationFetchId, ReadIndexError, ReadIndexId, ReplicatorCoreConfig,
+    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 fn fetched(fixture: &mut ReplicatorFixture, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
     fixture.take_other_effects();
     fixture.handle(ReplicatorCoreEvent::Fetch {
-        id: FetchId(7),
+        id: OperationFetchId(7),
         from: OperationIndex(from),
         to: OperationIndex(to),
         bytes_max,
@@ -21,7 +21,7 @@ fn fetched(fixture: &mut ReplicatorFixture, from: u64, to: u64, bytes_max: usize
     match &fixture.take_other_effects()[..] {
         [
             ReplicatorCoreEffect::Fetched {
-                id: FetchId(7),
+                id: OperationFetchId(7),
                 result: Ok(operations),
                 ..
             },
@@ -35,10 +35,10 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
     for cache_bytes in [0, 1 << 20] {
         let mut fixture = ReplicatorFixture::with(
             ReplicatorCoreConfig {
-                log: LogConfig {
+                log: ReplicatorLogConfig {
                     cache_bytes,
                     segment_bytes: Some(2 << 20),
-                    ..LogConfig::new(NODE)
+                    ..ReplicatorLogConfig::new(NODE)
                 },
                 ..ReplicatorCoreConfig::new(NODE)
             },
@@ -69,10 +69,10 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
 #[test]
 fn number_of_reads_from_disk_is_limited() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 0,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         fetches_max: 2,
         ..ReplicatorCoreConfig::new(NODE)
@@ -84,7 +84,7 @@ fn number_of_reads_from_disk_is_limited() {
     fixture.take_other_effects();
     for id in 1..=3 {
         fixture.handle(ReplicatorCoreEvent::Fetch {
-            id: FetchId(id),
+            id: OperationFetchId(id),
             from: OperationIndex(1),
             to: OperationIndex(1),
             bytes_max: 1,
@@ -93,7 +93,7 @@ fn number_of_reads_from_disk_is_limited() {
     assert!(matches!(
         fixture.take_other_effects()[..],
         [ReplicatorCoreEffect::Fetched {
-            id: FetchId(3),
+            id: OperationFetchId(3),
             result: Err(_),
             ..
         }]
@@ -220,9 +220,9 @@ fn read_index_from_another_stream_is_ignored() {
 #[test]
 fn number_of_waiting_reads_is_limited_and_abandoned_reads_make_room() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         read_indexes_max: 2,
         ..ReplicatorCoreConfig::new(NODE)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_history::{FetchError, LogConfig, RetentionLimits};
+use raftlog_history::{OperationFetchError, ReplicatorLogConfig, RetentionLimits};
 use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
@@ -17,11 +17,11 @@ const AGE: Duration = Duration::from_secs(32);
 
 fn config(retention: RetentionLimits) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 64 << 10,
             retention,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     }
@@ -86,7 +86,7 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
         if through > 0 {
             assert_eq!(
                 fetch(&mut fixture, through),
-                Err(FetchError::Compacted { first }),
+                Err(OperationFetchError::Compacted { first }),
                 "{name}"
             );
         }

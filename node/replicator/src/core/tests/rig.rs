@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
-use raftlog_history::LogConfig;
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::PROTOCOL_VERSION;
 use raftlog_storage::simulated::MemoryDisk;
@@ -98,7 +98,7 @@ pub(super) struct ReplicatorFixture {
     /// Pending disk operations.
     pub(super) disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     /// Pending compression jobs, which run once the disk is idle.
-    compressions: VecDeque<raftlog_history::CompressionJob>,
+    compressions: VecDeque<raftlog_history::ChunkCompressionJob>,
     search: Option<raftlog_history::ErasureChunkSearch>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<LogOperation>>,
@@ -124,9 +124,9 @@ impl ReplicatorFixture {
     pub(super) fn new() -> Self {
         Self::with(
             ReplicatorCoreConfig {
-                log: LogConfig {
+                log: ReplicatorLogConfig {
                     segment_bytes: Some(2 << 20),
-                    ..LogConfig::new(NODE)
+                    ..ReplicatorLogConfig::new(NODE)
                 },
                 ..ReplicatorCoreConfig::new(NODE)
             },

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use raftlog_history::{FetchError, LogConfig};
+use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp};
@@ -12,20 +12,20 @@ use super::rig::{NODE, ReplicatorFixture, fatal, follows_at};
 use super::scrubs::tick;
 use super::snapshots::{fetch, filled, long_log};
 use crate::core::{
-    FetchId, LogOperation, OperationPosition, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
-    ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
+    LogOperation, OperationFetchId, OperationPosition, ReplicatorCore, ReplicatorCoreConfig,
+    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 const NODE_RETAINS: ToReplicator = ToReplicator::SealHistory { retain_all: true };
 const NODE_DROPS: ToReplicator = ToReplicator::SealHistory { retain_all: false };
 
 fn config(chunk_operations: u64) -> ReplicatorCoreConfig {
-    let log = LogConfig {
+    let log = ReplicatorLogConfig {
         retain_all: true,
         cache_bytes: 0,
         segment_bytes: Some(2 << 20),
         chunk_operations: NonZeroU64::new(chunk_operations).unwrap(),
-        ..LogConfig::new(NODE)
+        ..ReplicatorLogConfig::new(NODE)
     };
     ReplicatorCoreConfig {
         log,
@@ -131,7 +131,7 @@ fn an_old_history_moves_into_chunks_with_little_free_space_and_under_reads() {
         if !std::mem::replace(&mut is_reading, true) {
             let from = kept(&fixture).sealed_through + 1;
             fixture.handle(ReplicatorCoreEvent::Fetch {
-                id: FetchId(1),
+                id: OperationFetchId(1),
                 from,
                 to: from,
                 bytes_max: 1,
@@ -270,7 +270,7 @@ fn whole_chunks_are_dropped_only_once_neither_process_retains_all() {
     }
     assert_eq!(
         fetch(&mut fixture, 20),
-        Err(FetchError::Compacted {
+        Err(OperationFetchError::Compacted {
             first: OperationIndex(21)
         })
     );
@@ -310,7 +310,7 @@ fn a_passing_error_of_the_disk_does_not_condemn_a_chunk() {
     let log = events("order", 10);
     let mut fixture = sealed(&log, 1);
     fixture.handle(ReplicatorCoreEvent::Fetch {
-        id: FetchId(1),
+        id: OperationFetchId(1),
         from: OperationIndex(1),
         to: OperationIndex(1),
         bytes_max: 1,

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use raftlog_executors::ExecutorSnapshotState;
-use raftlog_history::{FetchError, LogConfig, LogNotice};
+use raftlog_history::{LogStorageNotice, OperationFetchError, ReplicatorLogConfig};
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    ExecutorSnapshotDescriptor, FetchId, LogOperation, NodeStreamRejection, OperationPosition,
+    ExecutorSnapshotDescriptor, LogOperation, NodeStreamRejection, OperationFetchId, OperationPosition,
     OutgoingExecutorSnapshot, ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent,
     ReplicatorNotice, ReplicatorReadiness, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
@@ -88,11 +88,11 @@ pub(super) fn long_log(operations: u64) -> Vec<LogOperation> {
 
 fn small() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 64 << 10,
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     }
@@ -113,10 +113,13 @@ pub(super) fn filled(
     (fixture, stream)
 }
 
-pub(super) fn fetch(fixture: &mut ReplicatorFixture, from: u64) -> Result<Vec<LogOperation>, FetchError> {
+pub(super) fn fetch(
+    fixture: &mut ReplicatorFixture,
+    from: u64,
+) -> Result<Vec<LogOperation>, OperationFetchError> {
     fixture.take_other_effects();
     fixture.handle(ReplicatorCoreEvent::Fetch {
-        id: FetchId(1),
+        id: OperationFetchId(1),
         from: OperationIndex(from),
         to: OperationIndex::MAX,
         bytes_max: 1,
@@ -207,7 +210,7 @@ fn restored_snapshot_replaces_the_log() {
                 fixture.core.progress(),
                 "and the node was informed"
             );
-            let told = ReplicatorNotice::Log(LogNotice::Restored {
+            let told = ReplicatorNotice::Log(LogStorageNotice::Restored {
                 node: NODE,
                 index: OperationIndex(8),
             });
@@ -220,7 +223,7 @@ fn restored_snapshot_replaces_the_log() {
             assert_eq!(fixture.executed_indexes.last(), Some(&9));
             assert_eq!(
                 fetch(&mut fixture, 8),
-                Err(FetchError::Compacted {
+                Err(OperationFetchError::Compacted {
                     first: OperationIndex(9)
                 })
             );
@@ -238,7 +241,7 @@ fn restored_snapshot_replaces_the_log() {
             );
             assert_eq!(
                 fetch(&mut fixture, 8),
-                Err(FetchError::Compacted {
+                Err(OperationFetchError::Compacted {
                     first: OperationIndex(9)
                 })
             );
@@ -453,7 +456,7 @@ fn compaction_drops_only_whole_unneeded_segments() {
         (None, u64::MAX, 0, 0),
     ] {
         let config = ReplicatorCoreConfig {
-            log: LogConfig {
+            log: ReplicatorLogConfig {
                 trailing_bytes,
                 ..small().log
             },
@@ -476,7 +479,10 @@ fn compaction_drops_only_whole_unneeded_segments() {
         assert_eq!(fixture.core.position().first_index, first);
         if through > OperationIndex(0) {
             for dropped in [1, through.0] {
-                assert_eq!(fetch(&mut fixture, dropped), Err(FetchError::Compacted { first }));
+                assert_eq!(
+                    fetch(&mut fixture, dropped),
+                    Err(OperationFetchError::Compacted { first })
+                );
             }
         }
         let at = usize::try_from(through.0).unwrap();
@@ -537,7 +543,7 @@ fn disk_usage_is_limited_under_constant_load() {
 #[test]
 fn full_disk_drops_the_log_that_is_kept_for_clients() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             trailing_bytes: Some(1 << 30),
             ..small().log
         },
@@ -571,9 +577,9 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
         .take_other_effects()
         .into_iter()
         .filter_map(|effect| match effect {
-            ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogNotice::DiskFull { full, .. })) => {
-                Some(full)
-            }
+            ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogStorageNotice::DiskFull {
+                full, ..
+            })) => Some(full),
             _ => None,
         })
         .collect();
@@ -612,7 +618,7 @@ fn crashes_during_compaction_and_restore_lose_nothing() {
     let mut operations = 0;
     for steps_to_live in (0..).step_by(3) {
         for power_failure in [false, true] {
-            let mut life = CrashScenarioRun {
+            let mut life = CrashScenarioFixture {
                 rig: ReplicatorFixture::with(small(), steps_to_live),
                 steps_until_crash: Some(steps_to_live),
                 power_failure,
@@ -643,7 +649,7 @@ fn crashes_during_compaction_and_restore_lose_nothing() {
     assert!(operations > 150, "{operations} operations of the disk");
 }
 
-struct CrashScenarioRun {
+struct CrashScenarioFixture {
     rig: ReplicatorFixture,
     /// Number of disk operations until the process is killed, which happens once.
     steps_until_crash: Option<u64>,
@@ -654,7 +660,7 @@ struct CrashScenarioRun {
     first: u64,
 }
 
-impl CrashScenarioRun {
+impl CrashScenarioFixture {
     fn run_step(&mut self, log: &[LogOperation], step: &CrashScenarioStep) {
         match step {
             CrashScenarioStep::Restart => self.crash(),

@@ -1,7 +1,7 @@
 //! Snapshots and the commits of a copy end where submissions end.
 
-use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind};
-use raftlog_history::LogConfig;
+use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorPlacement};
+use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::CopiedOperations;
 
@@ -25,11 +25,11 @@ fn submissions(counts: &[usize], bytes: usize) -> Vec<LogOperation> {
 
 fn config(executor: ExecutorKind, cache_bytes: usize) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes,
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         execution: ExecutionConfig {
             executor,
@@ -124,7 +124,7 @@ fn a_mark_inside_a_submission_is_rounded_down() {
     let ours = submissions(&[2, 50], 10);
     let config = ReplicatorCoreConfig {
         execution: ExecutionConfig {
-            execute_on: ExecuteOn::Leader,
+            execute_on: ExecutorPlacement::Leader,
             ..config(ExecutorKind::Http, 0).execution
         },
         ..config(ExecutorKind::Http, 0)

@@ -1,6 +1,6 @@
 //! Delayed writing, full and failing disks, and shutdown.
 
-use raftlog_history::{LogConfig, LogNotice};
+use raftlog_history::{LogStorageNotice, ReplicatorLogConfig};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
 
@@ -42,10 +42,10 @@ fn execution_and_progress_do_not_wait_for_the_disk() {
 #[test]
 fn large_amounts_are_written_without_delay() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             write_bytes: 10_000,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     };
@@ -77,10 +77,10 @@ fn executed_index_on_disk_is_never_ahead_of_the_executor() {
 #[test]
 fn full_disk_stops_the_feed_until_there_is_room() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             unpersisted_bytes_max: 4 << 20,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     };
@@ -101,7 +101,10 @@ fn full_disk_stops_the_feed_until_there_is_room() {
     assert!(fixture.core.status().disk_full);
     assert!(fixture.other_effects.iter().any(|e| matches!(
         e,
-        ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogNotice::DiskFull { full: true, .. }))
+        ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogStorageNotice::DiskFull {
+            full: true,
+            ..
+        }))
     )));
     assert_eq!(
         fixture.progress.executed_index, previous.index,
@@ -237,10 +240,10 @@ fn log_without_an_identity_is_refused() {
 #[test]
 fn operations_stay_in_memory_until_they_are_on_disk() {
     let config = ReplicatorCoreConfig {
-        log: LogConfig {
+        log: ReplicatorLogConfig {
             cache_bytes: 0,
             segment_bytes: Some(2 << 20),
-            ..LogConfig::new(NODE)
+            ..ReplicatorLogConfig::new(NODE)
         },
         ..ReplicatorCoreConfig::new(NODE)
     };

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::events::{ConsumerCallResponder, ConsumerTaskEvent, ConsumerTaskReply, PullCancelGuard};
 use super::history::LogQueryError;
 use super::metrics::AckActionCounts;
-use super::{ConsumerRuntime, EpochState};
+use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
 /// A call waits this long for an epoch, because a node leads a moment before its epoch begins.
 const EPOCH_WAIT: Duration = Duration::from_secs(1);
@@ -90,14 +90,18 @@ impl ConsumerRuntime {
     async fn await_epoch(&self) {
         let state = *self.epoch.borrow();
         let may_begin = match state {
-            EpochState::Awaited => true,
-            EpochState::Begun => false,
+            ConsumerEpochReadiness::Awaited => true,
+            ConsumerEpochReadiness::Begun => false,
             // A call that has just missed its epoch belongs to the next leader, and must not be blocked here.
-            EpochState::Ended(at) => at.elapsed() >= EPOCH_WAIT,
+            ConsumerEpochReadiness::Ended(at) => at.elapsed() >= EPOCH_WAIT,
         };
         if may_begin {
             let mut states = self.epoch.subscribe();
-            let _ = timeout(EPOCH_WAIT, states.wait_for(|state| *state == EpochState::Begun)).await;
+            let _ = timeout(
+                EPOCH_WAIT,
+                states.wait_for(|state| *state == ConsumerEpochReadiness::Begun),
+            )
+            .await;
         }
     }
 

@@ -50,14 +50,14 @@ pub(super) struct ConsumerCallResponder {
 /// The task's reply to a call.
 #[derive(Debug)]
 pub(super) enum ConsumerTaskReply {
-    Response(Box<ResponseInTransit>),
+    Response(Box<ConsumerResponseLeaseGuard>),
     /// The core has returned the call, because it needs [`ConsumerApiCall::start`].
     StartNeeded(Box<ConsumerApiCall>),
 }
 
 /// A response on its way from the task to its call. If it is dropped before it is taken, its leases are released.
 #[derive(Debug)]
-pub(super) struct ResponseInTransit {
+pub(super) struct ConsumerResponseLeaseGuard {
     /// `None` once it was taken.
     result: Option<Result<Response, ConsumerRejection>>,
     /// If the call is a pull: the name of the consumer, and the way to release the leases.
@@ -72,7 +72,7 @@ pub(super) struct PullCancelGuard<'a> {
 
 impl ConsumerCallResponder {
     pub(super) fn respond(self, result: Result<Response, ConsumerRejection>, events: &ConsumerEventSender) {
-        let answer = ResponseInTransit {
+        let answer = ConsumerResponseLeaseGuard {
             result: Some(result),
             pulled: self.pulled.map(|name| (name, events.clone())),
         };
@@ -86,13 +86,13 @@ impl ConsumerCallResponder {
     }
 }
 
-impl ResponseInTransit {
+impl ConsumerResponseLeaseGuard {
     pub(super) fn take(mut self) -> Result<Response, ConsumerRejection> {
         self.result.take().expect("an answer is taken once")
     }
 }
 
-impl Drop for ResponseInTransit {
+impl Drop for ConsumerResponseLeaseGuard {
     fn drop(&mut self) {
         if let Some(Ok(Response::Pull(response))) = self.result.take()
             && !response.leases.is_empty()

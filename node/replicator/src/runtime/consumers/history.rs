@@ -12,7 +12,7 @@ use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
 };
 use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{OperationCollector, OperationReader, ReadCursor, to_logged_operation};
+use raftlog_history::reader::{OperationReader, ReadCursor, ReadCursorSink, to_logged_operation};
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, LoggedOperation};
@@ -25,7 +25,7 @@ use raftlog_replicate_log::history_requests::{
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
 
-use super::members::MemberQueryClient;
+use super::members::PeerLogQueryClient;
 use super::query::ConsumerLogQuery;
 
 /// Maximum number of concurrent steps that read operations.
@@ -45,7 +45,7 @@ const RECOUNT_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(in crate::runtime) struct ConsumerHistoryReader {
     reader: Arc<OperationReader>,
-    pub(super) members: MemberQueryClient,
+    pub(super) members: PeerLogQueryClient,
     reads: Semaphore,
     counts: Semaphore,
     member_queries: Semaphore,
@@ -75,13 +75,13 @@ impl From<LogReadError> for LogQueryError {
 }
 
 /// Collects the selected operations for one result. A tombstone is done, so it is never selected.
-struct SelectionCollector<'a> {
+struct ConsumerFilterCursorSink<'a> {
     selection: &'a SubjectSelection,
     operations: Vec<LoggedOperation>,
     bytes_left: usize,
 }
 
-impl OperationCollector for SelectionCollector<'_> {
+impl ReadCursorSink for ConsumerFilterCursorSink<'_> {
     fn bytes_wanted(&self) -> usize {
         self.bytes_left
     }
@@ -105,7 +105,7 @@ impl ConsumerHistoryReader {
     pub(super) fn new(reader: Arc<OperationReader>, member_reads: Counter) -> Self {
         Self {
             reader,
-            members: MemberQueryClient::new(),
+            members: PeerLogQueryClient::new(),
             reads: Semaphore::new(READS_MAX),
             counts: Semaphore::new(COUNTS_MAX),
             member_queries: Semaphore::new(MEMBER_QUERIES_MAX),
@@ -392,7 +392,7 @@ impl ConsumerHistoryReader {
     ) -> Result<FilteredLogReadResponse, LogQueryError> {
         let range = &request.range;
         let _slot = self.reads.acquire().await;
-        let mut selected = SelectionCollector {
+        let mut selected = ConsumerFilterCursorSink {
             selection: &range.selection,
             operations: Vec::new(),
             bytes_left: request.bytes_max,

@@ -18,19 +18,19 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 type NodeMessageSender = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
 
 #[derive(Debug)]
-pub(super) struct MemberQueryClient {
-    state: Mutex<MemberQueryState>,
+pub(super) struct PeerLogQueryClient {
+    state: Mutex<PeerLogQueryState>,
     slots: Semaphore,
 }
 
 #[derive(Debug, Default)]
-struct MemberQueryState {
+struct PeerLogQueryState {
     node: Option<NodeMessageSender>,
     /// The requests that wait, by ID. The IDs are random, so that a response that is meant for an earlier process matches none.
     waiting: HashMap<u64, oneshot::Sender<HistoryAnswer>>,
 }
 
-impl MemberQueryClient {
+impl PeerLogQueryClient {
     pub(super) fn new() -> Self {
         Self {
             state: Mutex::default(),
@@ -40,7 +40,7 @@ impl MemberQueryClient {
 
     /// Takes the node's current stream. The requests on the previous one fail.
     pub(super) fn connect(&self, node: Option<NodeMessageSender>) {
-        *self.state() = MemberQueryState {
+        *self.state() = PeerLogQueryState {
             node,
             waiting: HashMap::new(),
         };
@@ -74,7 +74,7 @@ impl MemberQueryClient {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, MemberQueryState> {
+    fn state(&self) -> MutexGuard<'_, PeerLogQueryState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! The runtime around the [core of consumers](raftlog_consumers).
 //!
 //! `task` owns the core, and gets its input as `events`. `calls` sends it the calls of clients, and the replicator's driver sends it the
-//! node's messages through a [`ConsumerControlLink`]. Neither the driver nor retention ever waits for consumers. `history` carries out the
+//! node's messages through a [`ConsumerControlForwarder`]. Neither the driver nor retention ever waits for consumers. `history` carries out the
 //! core's reads. It turns each into a `query`, which this log serves, or else one of the other `members`.
 
 mod calls;
@@ -38,7 +38,7 @@ const STOP_MAX: Duration = Duration::from_secs(2);
 
 /// Whether the core has an epoch, and whether a call should wait for one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum EpochState {
+enum ConsumerEpochReadiness {
     Awaited,
     /// The epoch has begun. Its handover may be in progress.
     Begun,
@@ -53,7 +53,7 @@ pub(super) struct ConsumerRuntime {
     history: Arc<ConsumerHistoryReader>,
     /// The number of queued events is bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two.
     events: ConsumerEventSender,
-    epoch: watch::Sender<EpochState>,
+    epoch: watch::Sender<ConsumerEpochReadiness>,
     has_waiting_clients: AtomicBool,
     /// Has [`ARRIVING_CALLS_MAX`] permits.
     arriving: Arc<Semaphore>,
@@ -63,7 +63,7 @@ pub(super) struct ConsumerRuntime {
 
 /// Passes the messages of the node's current stream to the task.
 #[derive(Debug)]
-pub(super) struct ConsumerControlLink {
+pub(super) struct ConsumerControlForwarder {
     events: ConsumerEventSender,
     /// Has [`CONTROLS_MAX`] permits.
     controls: Arc<Semaphore>,
@@ -78,11 +78,11 @@ impl ConsumerRuntime {
         node: NodeNumber,
         handle: ReplicatorCoreHandle,
         reader: Arc<OperationReader>,
-    ) -> (Arc<Self>, ConsumerControlLink, impl Future<Output = ()>) {
+    ) -> (Arc<Self>, ConsumerControlForwarder, impl Future<Output = ()>) {
         let (events, queue) = mpsc::unbounded_channel();
         let metrics = ConsumerMetrics::default();
         let (snapshot, snapshots) = watch::channel(OperationIndex(0));
-        let link = ConsumerControlLink {
+        let link = ConsumerControlForwarder {
             events: events.clone(),
             controls: Arc::new(Semaphore::new(CONTROLS_MAX)),
             stream: None,
@@ -95,7 +95,7 @@ impl ConsumerRuntime {
                 metrics.totals.member_reads.clone(),
             )),
             events,
-            epoch: watch::Sender::new(EpochState::Awaited),
+            epoch: watch::Sender::new(ConsumerEpochReadiness::Awaited),
             has_waiting_clients: AtomicBool::new(false),
             arriving: Arc::new(Semaphore::new(ARRIVING_CALLS_MAX)),
             last_call: AtomicU64::new(0),
@@ -128,11 +128,11 @@ impl ConsumerRuntime {
     }
 
     fn has_epoch(&self) -> bool {
-        *self.epoch.borrow() == EpochState::Begun
+        *self.epoch.borrow() == ConsumerEpochReadiness::Begun
     }
 }
 
-impl ConsumerControlLink {
+impl ConsumerControlForwarder {
     /// Notes which stream of the node is the current one. Any change of the stream ends the epoch.
     pub(super) fn set_stream(&mut self, current: Option<(ReplicatorStreamId, &OutboundNodeChannels)>) {
         let stream = current.map(|(stream, _)| stream);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raftlog_consumers::{
-    CallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
+    ConsumerCallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, Request, Response,
 };
 use raftlog_process::clock;
@@ -22,7 +22,7 @@ use tracing::warn;
 use super::calls::{administrator, new_call};
 use super::events::{ConsumerCallResponder, ConsumerTaskEvent, NodeStreamSenders};
 use super::metrics::gauge_value;
-use super::{ConsumerRuntime, EpochState};
+use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
 /// After one event, the task takes up to this many more that are already waiting, before it polls the core.
 const BATCH_EVENTS: usize = 4_096;
@@ -120,13 +120,15 @@ impl ConsumerTask {
             }
             ConsumerTaskEvent::Control(ConsumersControl::End, _slot) => {
                 self.control(ConsumersControl::End);
-                self.shared.epoch.send_replace(EpochState::Ended(Instant::now()));
+                self.shared
+                    .epoch
+                    .send_replace(ConsumerEpochReadiness::Ended(Instant::now()));
             }
             ConsumerTaskEvent::Control(control, _slot) => self.control(control),
             ConsumerTaskEvent::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call)
             {
-                CallAdmission::Accepted => _ = self.responders.insert(id, caller),
-                CallAdmission::StartNeeded(call) => caller.request_start(call),
+                ConsumerCallAdmission::Accepted => _ = self.responders.insert(id, caller),
+                ConsumerCallAdmission::StartNeeded(call) => caller.request_start(call),
             },
             ConsumerTaskEvent::Release(request) => {
                 // The call has no responder, so its response is discarded. An acknowledgement needs no commit index.
@@ -161,9 +163,9 @@ impl ConsumerTask {
             self.is_table_invalid = false;
             let state = if self.core.is_serving() {
                 self.has_warned = false;
-                EpochState::Begun
+                ConsumerEpochReadiness::Begun
             } else {
-                EpochState::Awaited
+                ConsumerEpochReadiness::Awaited
             };
             self.shared.epoch.send_replace(state);
         }

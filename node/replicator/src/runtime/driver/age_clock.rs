@@ -13,14 +13,14 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 /// again.
 pub(super) struct RetentionAgeClock {
     ticks: Interval,
-    trusted: TrustedTime,
+    trusted: TrustedWallClockReading,
 }
 
 impl RetentionAgeClock {
     pub(super) fn ticking(every: Duration) -> Self {
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let trusted = TrustedTime::new(clock::now(), clock::wall().since_1970());
+        let trusted = TrustedWallClockReading::new(clock::now(), clock::wall().since_1970());
         Self { ticks, trusted }
     }
 }
@@ -36,14 +36,14 @@ pub(super) async fn next_tick(ages: &mut Option<RetentionAgeClock>) -> u64 {
 }
 
 /// The last reading of the wall clock that was trusted.
-struct TrustedTime {
+struct TrustedWallClockReading {
     read_at: MonotonicTime,
     since_1970: Duration,
     /// When the wall clock was first seen to differ.
     jumped_at: Option<MonotonicTime>,
 }
 
-impl TrustedTime {
+impl TrustedWallClockReading {
     fn new(read_at: MonotonicTime, since_1970: Duration) -> Self {
         Self {
             read_at,
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn only_a_jump_that_lasts_is_followed() {
         let start = clock::now();
-        let mut trusted = TrustedTime::new(start, Duration::from_mins(1_000));
+        let mut trusted = TrustedWallClockReading::new(start, Duration::from_mins(1_000));
         for (minute, wall, expected) in [
             (1, 1_001, 1_001),
             (2, 9_002, 1_002),

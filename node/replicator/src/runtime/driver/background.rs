@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_history::reader::OperationReader;
-use raftlog_history::{CHUNK_CHECK_INTERVAL, CompressionJob, ErasureChunkSearch};
+use raftlog_history::{CHUNK_CHECK_INTERVAL, ChunkCompressionJob, ErasureChunkSearch};
 use raftlog_process::clock;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ErasureProgress;
@@ -43,7 +43,7 @@ impl ChunkBackgroundTasks {
         });
     }
 
-    pub(super) fn compress(&mut self, work: CompressionJob) {
+    pub(super) fn compress(&mut self, work: ChunkCompressionJob) {
         if !work.is_erasure() {
             self.tasks
                 .spawn_blocking(|| Ok(ReplicatorCoreEvent::Compressed(work.run())));

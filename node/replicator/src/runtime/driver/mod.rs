@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{ExecutionCoreAccess as _, ExecutorRuntime, PendingExecutorQuery};
-use raftlog_history::{HistoryForkPoint, LogNotice, fork};
+use raftlog_history::{HistoryForkPoint, LogStorageNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
@@ -39,8 +39,8 @@ use super::handle::{
 use super::telemetry::metrics::ReplicatorMetrics;
 use super::telemetry::trace_lines::{CommitLine, ReplicateLogLine};
 use crate::core::{
-    self, FetchId, ReadIndexError, ReadIndexId, ReplicatorCore, ReplicatorCoreEffect, ReplicatorCoreEvent,
-    ReplicatorNotice, ReplicatorStreamId,
+    self, OperationFetchId, ReadIndexError, ReadIndexId, ReplicatorCore, ReplicatorCoreEffect,
+    ReplicatorCoreEvent, ReplicatorNotice, ReplicatorStreamId,
 };
 use age_clock::{RetentionAgeClock, next_tick};
 pub(super) use background::ChunkBackgroundTasks;
@@ -51,7 +51,7 @@ const BATCH_EVENTS: usize = 64;
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Rate-limited log lines.
-pub(super) struct ReplicatorTraceLogs {
+pub(super) struct ReplicatorProgressLoggers {
     pub(super) replicate_log: RateLimitedLogger<ReplicateLogLine>,
     pub(super) commit: RateLimitedLogger<CommitLine>,
 }
@@ -71,18 +71,18 @@ pub(super) struct ReplicatorDriver {
     disk: DiskChannels,
 
     executor: ExecutorRuntime,
-    consumers: consumers::ConsumerControlLink,
+    consumers: consumers::ConsumerControlForwarder,
     /// The task that sends a snapshot to the node.
     snapshot_task: Option<AbortHandle>,
     background: ChunkBackgroundTasks,
-    trace_logs: ReplicatorTraceLogs,
+    trace_logs: ReplicatorProgressLoggers,
     metrics: ReplicatorMetrics,
     node: u32,
     data_dir: PathBuf,
     streams: BTreeMap<ReplicatorStreamId, OutboundNodeChannels>,
     /// The latest progress, until it is sent.
     progress: Option<(ReplicatorStreamId, ReplicatorProgress)>,
-    fetches: BTreeMap<FetchId, oneshot::Sender<FetchResult>>,
+    fetches: BTreeMap<OperationFetchId, oneshot::Sender<FetchResult>>,
     read_indexes: BTreeMap<ReadIndexId, oneshot::Sender<Result<OperationIndex, ReadIndexError>>>,
     /// The calls that wait for a listing of the chunks.
     listings: Vec<oneshot::Sender<()>>,
@@ -104,9 +104,9 @@ impl ReplicatorDriver {
         inbox: ReplicatorInbox,
         disk: DiskChannels,
         executor: ExecutorRuntime,
-        consumers: consumers::ConsumerControlLink,
+        consumers: consumers::ConsumerControlForwarder,
         background: ChunkBackgroundTasks,
-        trace_logs: ReplicatorTraceLogs,
+        trace_logs: ReplicatorProgressLoggers,
         metrics: ReplicatorMetrics,
     ) -> Self {
         let position = core.position();
@@ -285,7 +285,7 @@ impl ReplicatorDriver {
                 bytes_max,
                 response,
             } => {
-                let id = FetchId(self.last_id);
+                let id = OperationFetchId(self.last_id);
                 self.fetches.insert(id, response);
                 self.core.handle(ReplicatorCoreEvent::Fetch {
                     id,
@@ -495,13 +495,13 @@ impl ReplicatorDriver {
                 self.end_stream(stream, wire::rejected(&rejection));
             }
 
-            ReplicatorCoreEffect::Trace(core::ReplicatorTraceLine::Replicated { from }) => {
+            ReplicatorCoreEffect::Trace(core::ReplicatorProgressMessage::Replicated { from }) => {
                 self.trace_logs.replicate_log.log(ReplicateLogLine {
                     node: self.node,
                     from,
                 });
             }
-            ReplicatorCoreEffect::Trace(core::ReplicatorTraceLine::Committed { commit, total }) => {
+            ReplicatorCoreEffect::Trace(core::ReplicatorProgressMessage::Committed { commit, total }) => {
                 self.trace_logs.commit.log(CommitLine {
                     node: self.node,
                     commit,
@@ -585,7 +585,7 @@ impl ReplicatorDriver {
     }
 
     fn log_notice(&self, notice: &ReplicatorNotice) {
-        if let ReplicatorNotice::Log(LogNotice::Restored { .. }) = notice {
+        if let ReplicatorNotice::Log(LogStorageNotice::Restored { .. }) = notice {
             self.metrics.snapshots_restored.inc();
         }
         notices::log(notice);

@@ -1,7 +1,7 @@
 //! Logs the core's notices, with their values as fields for the JSON format.
 
-use raftlog_executors::ExecutionNotice;
-use raftlog_history::LogNotice;
+use raftlog_executors::ExecutorDiagnosticEvent;
+use raftlog_history::LogStorageNotice;
 use tracing::{error, info, warn};
 
 use crate::core::ReplicatorNotice;
@@ -12,29 +12,29 @@ pub(super) fn log(notice: &ReplicatorNotice) {
         ReplicatorNotice::Adopted { cluster, index, .. } => info!(%cluster, index = index.0, "{notice}"),
         ReplicatorNotice::Waiting { until: index, .. }
         | ReplicatorNotice::Log(
-            LogNotice::Truncated { from: index, .. }
-            | LogNotice::Erased { through: index, .. }
-            | LogNotice::Restored { index, .. }
-            | LogNotice::Compacted { first: index, .. },
+            LogStorageNotice::Truncated { from: index, .. }
+            | LogStorageNotice::Erased { through: index, .. }
+            | LogStorageNotice::Restored { index, .. }
+            | LogStorageNotice::Compacted { first: index, .. },
         )
-        | ReplicatorNotice::Execution(ExecutionNotice::ExecutorResumes { after: index, .. }) => {
+        | ReplicatorNotice::Execution(ExecutorDiagnosticEvent::ExecutorResumes { after: index, .. }) => {
             info!(index = index.0, "{notice}");
         }
-        ReplicatorNotice::Execution(ExecutionNotice::ExecutesAsLeader { term, after, .. }) => {
+        ReplicatorNotice::Execution(ExecutorDiagnosticEvent::ExecutesAsLeader { term, after, .. }) => {
             info!(term = term.0, index = after.0, "{notice}");
         }
-        ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => {
+        ReplicatorNotice::Execution(ExecutorDiagnosticEvent::ParkedMissing { last, .. }) => {
             warn!(index = last.0, "{notice}");
         }
         ReplicatorNotice::Rejected(ref error) => warn!(%error, "{notice}"),
-        ReplicatorNotice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),
+        ReplicatorNotice::Log(LogStorageNotice::Damaged { .. }) => error!("{notice}"),
         ReplicatorNotice::Log(
-            LogNotice::DiskFull { full: true, .. }
-            | LogNotice::PromiseHolds { .. }
-            | LogNotice::ReapplyingErasure { .. },
+            LogStorageNotice::DiskFull { full: true, .. }
+            | LogStorageNotice::PromiseHolds { .. }
+            | LogStorageNotice::ReapplyingErasure { .. },
         ) => {
             warn!("{notice}");
         }
-        ReplicatorNotice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),
+        ReplicatorNotice::Log(LogStorageNotice::DiskFull { full: false, .. }) => info!("{notice}"),
     }
 }

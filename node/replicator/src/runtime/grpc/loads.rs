@@ -1,7 +1,9 @@
 //! Serves [loads](raftlog_net::streams::loads) from the reader, for `ReadMany` and for `Read`.
 
 use prost::Message as _;
-use raftlog_history::reader::{HashVisibility, LoadOutcome, OperationReader, ReadBudgetLane, SubjectLoad};
+use raftlog_history::reader::{
+    LoadOutcome, LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadRequest,
+};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::loads::EncodedReadOutcome;
 use raftlog_proto::v1::ReadResponse;
@@ -9,9 +11,9 @@ use raftlog_proto::v1::ReadResponse;
 /// The outcome of each load, and the share of the lane that covers them until they are copied into a body.
 pub(super) async fn load(
     reader: &OperationReader,
-    loads: &[SubjectLoad],
-    hashes: HashVisibility,
-    lane: ReadBudgetLane,
+    loads: &[SubjectReadRequest],
+    hashes: LogHashVisibility,
+    lane: ReadMemoryBudgetClass,
 ) -> (Vec<EncodedReadOutcome>, MemoryBudgetReservation) {
     let loaded = reader.load(loads, hashes, lane).await;
     let published = *reader.log().commit().borrow();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{ReadBatch, ReadBatchSpan, ReadCursor};
+use raftlog_history::reader::{ReadBatch, ReadBatchIndexRange, ReadCursor};
 use raftlog_net::budget::MemoryBudget;
 use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
@@ -23,7 +23,7 @@ const EVICTION_GRACE_PERIOD: Duration = Duration::from_millis(20);
 /// A gRPC message: its prefix, its operations, and its other fields.
 pub(super) struct OutgoingReadMessage {
     prefix: [u8; PREFIX_BYTES],
-    span: Option<ReadBatchSpan>,
+    span: Option<ReadBatchIndexRange>,
     /// The operations while they are in memory, and until when they stay there in any case.
     batch: Option<(ReadBatch, Instant)>,
     fields: Vec<u8>,

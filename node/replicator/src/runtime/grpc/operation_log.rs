@@ -31,7 +31,8 @@ use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{
-    HashVisibility, LoadExtent, OperationReader, ParsedResumeToken, ReadBudgetLane, ReadCursor, SubjectLoad,
+    LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor, ReadMemoryBudgetClass,
+    SubjectReadLimit, SubjectReadRequest,
 };
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_net::budget::ClientFairnessKey;
@@ -139,7 +140,7 @@ impl OperationLogService {
     /// The whole response to a `Read` of exact subjects, unless it needs a stream.
     async fn try_load(
         &self,
-        load: SubjectLoad,
+        load: SubjectReadRequest,
         visibility: AuthorizedReadScope,
         slot: &Arc<StreamSlot>,
     ) -> Result<Option<Body>, Status> {
@@ -423,15 +424,15 @@ fn subject_load(
     read: &ReadRequest,
     filter: SubjectFilter,
     commit: OperationIndex,
-) -> Result<SubjectLoad, Status> {
+) -> Result<SubjectReadRequest, Status> {
     let from = OperationIndex(read.from_index.max(1));
     let (from, to) = range(from, OperationIndex(read.to_index), commit)?;
     let extent = match (read.limit, read.last) {
-        (0, 0) => LoadExtent::All,
-        (0, last) => LoadExtent::Last(last),
-        (limit, _) => LoadExtent::First(limit),
+        (0, 0) => SubjectReadLimit::All,
+        (0, last) => SubjectReadLimit::Last(last),
+        (limit, _) => SubjectReadLimit::First(limit),
     };
-    Ok(SubjectLoad {
+    Ok(SubjectReadRequest {
         filter,
         from,
         to,
@@ -439,10 +440,10 @@ fn subject_load(
     })
 }
 
-fn hashes(visibility: AuthorizedReadScope) -> HashVisibility {
+fn hashes(visibility: AuthorizedReadScope) -> LogHashVisibility {
     match visibility {
-        AuthorizedReadScope::Full => HashVisibility::Shown,
-        AuthorizedReadScope::Limited | AuthorizedReadScope::LimitedToOne => HashVisibility::Hidden,
+        AuthorizedReadScope::Full => LogHashVisibility::Shown,
+        AuthorizedReadScope::Limited | AuthorizedReadScope::LimitedToOne => LogHashVisibility::Hidden,
     }
 }
 
@@ -457,11 +458,11 @@ fn since(micros: u64) -> Option<UnixMicros> {
 }
 
 /// The lane of a call, unless it is at the end of the log.
-fn lane(slot: &StreamSlot) -> ReadBudgetLane {
+fn lane(slot: &StreamSlot) -> ReadMemoryBudgetClass {
     if slot.is_reserved() {
-        ReadBudgetLane::Reserved
+        ReadMemoryBudgetClass::Reserved
     } else {
-        ReadBudgetLane::CatchUp
+        ReadMemoryBudgetClass::CatchUp
     }
 }
 

@@ -19,14 +19,14 @@ use crate::runtime::handle::ReplicatorCoreHandle;
 
 /// The service `Replicator`, with the methods of `OperationLog` added.
 #[derive(Clone)]
-pub(super) struct RelayedCallRouter<R, L> {
+pub(super) struct ReplicatorGrpcRouter<R, L> {
     pub(super) replicator: R,
     pub(super) operation_log: L,
     pub(super) handle: ReplicatorCoreHandle,
     pub(super) guard: AccessGuard,
 }
 
-impl<R, L> RelayedCallRouter<R, L> {
+impl<R, L> ReplicatorGrpcRouter<R, L> {
     fn check(&self, headers: &http::HeaderMap) -> Result<(), Status> {
         let member = headers
             .get(MEMBER)
@@ -67,13 +67,13 @@ pub(super) fn check_node(
     Ok(())
 }
 
-impl<R: NamedService, L> NamedService for RelayedCallRouter<R, L> {
+impl<R: NamedService, L> NamedService for ReplicatorGrpcRouter<R, L> {
     const NAME: &'static str = R::NAME;
 }
 
 type RelayedResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 
-impl<R, L> Service<http::Request<Body>> for RelayedCallRouter<R, L>
+impl<R, L> Service<http::Request<Body>> for ReplicatorGrpcRouter<R, L>
 where
     R: Service<http::Request<Body>, Future = RelayedResponseFuture>,
     L: Service<http::Request<Body>, Future = RelayedResponseFuture>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_executors::AwaitedResults;
+use raftlog_executors::AwaitedExecutionResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
 use raftlog_proto::error::status;
@@ -37,7 +37,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::runtime::grpc::reports::ProgressReportStream;
+use crate::runtime::grpc::reports::ReplicatorProgressStream;
 use crate::runtime::grpc::shared::ReplicatorGrpcState;
 use crate::runtime::grpc::{erasure, lookups, parked, relayed, wire};
 use crate::runtime::handle::{
@@ -129,7 +129,7 @@ impl Replicator for ReplicatorService {
             checkpoint,
             chunks,
             results,
-            wanted_results: AwaitedResults::default(),
+            wanted_results: AwaitedExecutionResults::default(),
             knows_executors: false,
             knows_leaders: false,
             rejects_erasure: request.metadata().contains_key(REJECTS_ERASURE),
@@ -144,7 +144,7 @@ impl Replicator for ReplicatorService {
         ));
         let watchers = self.shared.watchers.clone();
         let consumers = Arc::clone(&self.shared.consumers);
-        let reports = ProgressReportStream::new(progresses, executors).map(move |report| {
+        let reports = ReplicatorProgressStream::new(progresses, executors).map(move |report| {
             let mut response = report.encode();
             if let Some(ResponseMessage::Progress(progress)) = &mut response.message {
                 progress.watched = watchers.is_watched() || consumers.has_waiting_clients();

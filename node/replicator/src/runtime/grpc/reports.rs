@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::WatchStream;
 
-pub(super) struct ProgressReportStream {
+pub(super) struct ReplicatorProgressStream {
     progresses: WatchStream<ReplicatorProgress>,
     /// A progress that is sent after the status that precedes it.
     progress: Option<ReplicatorProgress>,
@@ -20,7 +20,7 @@ pub(super) struct ProgressReportStream {
     status_changes: WatchStream<Option<ExecutorStatus>>,
 }
 
-impl ProgressReportStream {
+impl ReplicatorProgressStream {
     pub(super) fn new(
         progress: watch::Receiver<ReplicatorProgress>,
         status: watch::Receiver<Option<ExecutorStatus>>,
@@ -40,7 +40,7 @@ impl ProgressReportStream {
     }
 }
 
-impl Stream for ProgressReportStream {
+impl Stream for ReplicatorProgressStream {
     type Item = FromReplicator;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -72,7 +72,7 @@ mod tests {
     async fn status_precedes_the_progress_and_is_sent_once() {
         let (progress, progresses) = watch::channel(ReplicatorProgress::default());
         let (status, statuses) = watch::channel(None);
-        let mut reports = ProgressReportStream::new(progresses, statuses);
+        let mut reports = ReplicatorProgressStream::new(progresses, statuses);
         let executor = FromReplicator::Executor(Box::default());
         status.send_replace(Some(ExecutorStatus::default()));
         assert_eq!(reports.next().await, Some(executor.clone()));

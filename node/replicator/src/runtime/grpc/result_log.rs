@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use prost::Message as _;
-use raftlog_executors::ResultHashCache;
+use raftlog_executors::ApplyResultHashCache;
 use raftlog_net::streams::grpc::{prefix, respond};
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlotKind};
 use raftlog_proto::v1::result_log_server::ResultLog;
@@ -20,7 +20,7 @@ use crate::runtime::handle::ReplicatorCoreHandle;
 /// See [`ResultLog`].
 pub(in crate::runtime) struct ResultLogService {
     pub(super) handle: ReplicatorCoreHandle,
-    pub(super) hashes: ResultHashCache,
+    pub(super) hashes: ApplyResultHashCache,
     pub(super) watchers: WatcherRegistry,
 }
 

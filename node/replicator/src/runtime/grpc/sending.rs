@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{CursorStep, OperationReader, ParsedResumeToken, ReadBatch, ReadCursor};
+use raftlog_history::reader::{OperationReader, ParsedResumeToken, ReadBatch, ReadCursor, ReadCursorOutcome};
 use raftlog_net::streams::grpc::{PlaceholderStream, respond};
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
@@ -137,16 +137,18 @@ impl ReadStreamTask {
             let step = self.cursor.step().await?;
             if let Some(watch) = &self.options.watch {
                 match &step {
-                    CursorStep::Found(batch) => watch.set_next(batch.span.first),
-                    CursorStep::Idle if self.cursor.has_filter() => watch.set_idle(),
-                    CursorStep::NoMatch | CursorStep::Idle => watch.set_next(self.cursor.next()),
+                    ReadCursorOutcome::Found(batch) => watch.set_next(batch.span.first),
+                    ReadCursorOutcome::Idle if self.cursor.has_filter() => watch.set_idle(),
+                    ReadCursorOutcome::NoMatch | ReadCursorOutcome::Idle => {
+                        watch.set_next(self.cursor.next())
+                    }
                 }
             }
             match step {
-                CursorStep::Found(batch) => self.send(Some(batch)).await?,
+                ReadCursorOutcome::Found(batch) => self.send(Some(batch)).await?,
                 _ if self.is_due(&step) => self.send(None).await?,
-                CursorStep::NoMatch => {}
-                CursorStep::Idle => {
+                ReadCursorOutcome::NoMatch => {}
+                ReadCursorOutcome::Idle => {
                     let committed_at = self.cursor.committed_at();
                     let idle = self.idle(committed_at);
                     tokio::select! {
@@ -202,12 +204,12 @@ impl ReadStreamTask {
     }
 
     /// Whether a step that has found nothing is followed by a message.
-    fn is_due(&self, step: &CursorStep) -> bool {
+    fn is_due(&self, step: &ReadCursorOutcome) -> bool {
         let is_first = self.message.is_none();
         let silence = self.sent_at.elapsed();
         if self.cursor.end().is_none() {
             // The first message is sent at once, because some proxies hold back the start of a response until then.
-            let begins = is_first && matches!(step, CursorStep::Idle);
+            let begins = is_first && matches!(step, ReadCursorOutcome::Idle);
             begins && (self.options.needs_message || self.options.keep_alive)
                 || self.options.keep_alive && silence >= KEEP_ALIVE_INTERVAL
         } else {

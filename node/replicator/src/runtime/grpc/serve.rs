@@ -28,7 +28,7 @@ use tonic_reflection::server::Builder as Reflection;
 use tower::util::MapResponseLayer;
 
 use crate::runtime::grpc::operation_log::OperationLogService;
-use crate::runtime::grpc::relayed::RelayedCallRouter;
+use crate::runtime::grpc::relayed::ReplicatorGrpcRouter;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
 use crate::runtime::grpc::result_log::ResultLogService;
 use crate::runtime::grpc::shared::ReplicatorGrpcState;
@@ -179,7 +179,7 @@ pub(in crate::runtime) fn routes(
         let service = ReplicatorServer::new(ReplicatorService::new(shared))
             .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let service = RelayedCallRouter {
+        let service = ReplicatorGrpcRouter {
             replicator: service,
             operation_log,
             handle: handle.clone(),

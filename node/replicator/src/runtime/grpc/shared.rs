@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftlog_access::AccessGuard;
-use raftlog_executors::ResultHashCache;
+use raftlog_executors::ApplyResultHashCache;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::SubjectIndex;
 use raftlog_net::listener::ConnectionLimiter;
@@ -18,7 +18,7 @@ pub(in crate::runtime) struct ReplicatorGrpcState {
     pub(in crate::runtime) handle: ReplicatorCoreHandle,
     pub(in crate::runtime) reader: Arc<OperationReader>,
     pub(in crate::runtime) watchers: WatcherRegistry,
-    pub(in crate::runtime) hashes: ResultHashCache,
+    pub(in crate::runtime) hashes: ApplyResultHashCache,
     pub(in crate::runtime) subjects: SubjectIndex,
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) connections: ConnectionLimiter,

@@ -30,7 +30,7 @@ pub(in crate::runtime) struct WatcherRegistry {
     max: u32,
     /// The common slots are those of `--watchers-max`.
     slots: Arc<StreamLimiter>,
-    watches: Arc<Mutex<OpenWatchTable>>,
+    watches: Arc<Mutex<ActiveWatchTable>>,
     metrics: WatcherMetrics,
 }
 
@@ -56,7 +56,7 @@ raftlog_metrics::declare! {
 }
 
 #[derive(Debug, Default)]
-struct OpenWatchTable {
+struct ActiveWatchTable {
     last_id: u64,
     by_id: BTreeMap<u64, WatchProgress>,
 }
@@ -78,7 +78,7 @@ struct QuantileLabel {
 pub(in crate::runtime) struct WatchRegistration {
     id: u64,
     next: Arc<AtomicU64>,
-    watches: Arc<Mutex<OpenWatchTable>>,
+    watches: Arc<Mutex<ActiveWatchTable>>,
 }
 
 /// A watch in `/status`.

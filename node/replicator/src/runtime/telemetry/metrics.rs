@@ -7,7 +7,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use raftlog_executors::{ExecuteOn, ExecutorKind};
+use raftlog_executors::{ExecutorKind, ExecutorPlacement};
 use raftlog_history::ErasureAuditStatus;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
@@ -101,12 +101,12 @@ raftlog_metrics::declare! {
 
 impl ReplicatorMetrics {
     /// Publishes the settings of the executor.
-    pub(in crate::runtime) fn configured(&self, executor: ExecutorKind, execute_on: ExecuteOn) {
+    pub(in crate::runtime) fn configured(&self, executor: ExecutorKind, execute_on: ExecutorPlacement) {
         let settings = ExecutorSettingsLabels {
             executor: executor.name(),
             execute_on: match execute_on {
-                ExecuteOn::EveryNode => "every-node",
-                ExecuteOn::Leader => "leader",
+                ExecutorPlacement::EveryNode => "every-node",
+                ExecutorPlacement::Leader => "leader",
             },
         };
         self.settings.get_or_create(&settings).set(1);

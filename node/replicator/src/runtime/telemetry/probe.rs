@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::core::{OperationPosition, ReplicatorReadiness};
 use crate::runtime::consumers::ConsumerRuntime;
-use crate::runtime::executor_status::{self, ExecutorStatusBody};
+use crate::runtime::executor_status::{self, ExecutorStatusJson};
 use crate::runtime::grpc::watchers::{WatchStatus, WatcherRegistry};
 use crate::runtime::handle::ReplicatorCoreHandle;
 use crate::runtime::telemetry::metrics::ReplicatorMetrics;
@@ -25,7 +25,7 @@ use crate::runtime::telemetry::metrics::ReplicatorMetrics;
 /// The JSON of `/status`, to which `security` is added: see [`AccessGuard::to_json`]. Identities are 16 hex digits, `null` until the replicator has met a node; indexes
 /// are operation indexes, 0 before the first operation.
 #[derive(Debug, Serialize)]
-struct ReplicatorStatusBody {
+struct ReplicatorStatusJson {
     /// The number of the replicator's node.
     node: NodeNumber,
     /// `--name`.
@@ -76,9 +76,9 @@ struct ReplicatorStatusBody {
     disk_bytes: u64,
     /// Bytes on that volume that processes can still use.
     disk_free_bytes: u64,
-    executor: ExecutorStatusBody,
+    executor: ExecutorStatusJson,
     /// The part of the log that is kept for clients that watch.
-    history: HistoryStatusBody,
+    history: HistoryRetentionStatusJson,
     /// Number of open watches.
     watches: usize,
     /// The watches that lag furthest behind.
@@ -86,7 +86,7 @@ struct ReplicatorStatusBody {
 }
 
 #[derive(Debug, Serialize)]
-struct HistoryStatusBody {
+struct HistoryRetentionStatusJson {
     /// Maximum size of the log that is kept for clients that watch.
     room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
@@ -149,7 +149,7 @@ impl HealthProbe for ReplicatorProbe {
         let space = self.volume.space();
         let hash = |position: OperationPosition| format!("{:016x}", position.running_hash);
         let damaged = status.history.and_then(|kept| kept.damaged);
-        let body = ReplicatorStatusBody {
+        let body = ReplicatorStatusJson {
             node: self.node,
             name: self.name.clone(),
             version: raftlog_version::VERSION,
@@ -177,7 +177,7 @@ impl HealthProbe for ReplicatorProbe {
             disk_full: status.disk_full,
             disk_bytes: space.bytes,
             disk_free_bytes: space.free_bytes,
-            history: HistoryStatusBody {
+            history: HistoryRetentionStatusJson {
                 room_bytes: status.history_room_bytes,
                 cut_short: status.history_cut_short,
                 retain_all: status.retain_all,

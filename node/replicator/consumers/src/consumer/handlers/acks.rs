@@ -15,13 +15,13 @@ use crate::ConsumerContext;
 use crate::api::{ConsumerRejection, require};
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::lease::QueueLease;
-use crate::consumer::parts::pending_count::PendingCounter;
-use crate::consumer::parts::queue::{OpenQueue, OpenQueueState, truncated};
+use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, truncated};
 use crate::consumer::parts::queues::TIMED_LISTS;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::settings::{ValidatedConsumerSettings, milliseconds};
 
@@ -40,11 +40,11 @@ const LONG_WAIT: Duration = Duration::from_secs(10);
 pub(crate) struct AckHandler<'a> {
     settings: &'a ValidatedConsumerSettings,
     backlog: &'a mut DeliveryBacklog,
-    pending: &'a mut PendingCounter,
+    pending: &'a mut ConsumerBacklogCounter,
     tokens: &'a mut LeaseTokenIssuer,
     fairness: &'a mut DispatchFairness,
-    exclusions: &'a mut WorkerExclusions,
-    schedule: &'a mut PollSchedule,
+    exclusions: &'a mut WorkerSubjectExclusions,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
 impl<'a> AckHandler<'a> {
@@ -147,7 +147,7 @@ impl<'a> AckHandler<'a> {
             let attempt_timeout = settings.attempt_timeout;
             if attempt_timeout.is_none_or(|timeout| now < lease.progress_at + timeout) {
                 let until = now + settings.lease_timeout.max(lease.grant.timeout);
-                queue.state = OpenQueueState::Leased { until };
+                queue.state = ActiveDeliveryQueueState::Leased { until };
                 record_blocking_error(queue, &ack.error);
                 return Some(true);
             }
@@ -269,7 +269,7 @@ fn fail_as_reported(
         queue.expiries = 0;
     }
     if ack.action() == LeaseAction::Park {
-        queue.state = OpenQueueState::Parked;
+        queue.state = ActiveDeliveryQueueState::Parked;
     } else {
         let delay = ack.delay_milliseconds.map(Duration::from_millis);
         await_retry(now, queue, delay, settings, context);
@@ -303,12 +303,12 @@ fn await_retry(
 ) {
     queue.rewind();
     if settings.parks_after(queue.blamed) {
-        queue.state = OpenQueueState::Parked;
+        queue.state = ActiveDeliveryQueueState::Parked;
         return;
     }
     let wait = delay.unwrap_or_else(|| settings.backoff(queue.failures, context.random.random()));
     let until = now + wait;
-    queue.state = OpenQueueState::Waiting { until };
+    queue.state = ActiveDeliveryQueueState::Waiting { until };
     let log_clock = context.log_clock.filter(|_| wait >= LONG_WAIT);
     queue.long_wait_until = log_clock.map(|clock| clock.time_at(until));
 }

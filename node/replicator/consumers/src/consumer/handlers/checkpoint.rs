@@ -7,20 +7,20 @@ use raftlog_time::MonotonicTime;
 
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::checkpoints::CheckpointTracker;
-use crate::consumer::parts::queues::QueueListKind;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
+use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 
 /// If a consumer has no workers and its position passes only operations that do not match, the position is stored at this interval.
 const IDLE_POSITION_INTERVAL: Duration = Duration::from_mins(1);
 
-pub(crate) struct CheckpointHandler<'a> {
+pub(crate) struct ConsumerCheckpointHandler<'a> {
     backlog: &'a mut DeliveryBacklog,
-    checkpoints: &'a mut CheckpointTracker,
-    schedule: &'a mut PollSchedule,
+    checkpoints: &'a mut ConsumerCheckpointTracker,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
-impl<'a> CheckpointHandler<'a> {
+impl<'a> ConsumerCheckpointHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             backlog: &mut consumer.backlog,
@@ -37,7 +37,10 @@ impl<'a> CheckpointHandler<'a> {
     /// Ends the holds of the commands up to this number, which are committed.
     pub(crate) fn commands_committed(&mut self, committed: u64) {
         self.checkpoints.end_hold(committed, self.schedule);
-        let has_released = self.backlog.queues.release_due(QueueListKind::Held, committed);
+        let has_released = self
+            .backlog
+            .queues
+            .release_due(DeliveryQueueSchedulingClass::Held, committed);
         if has_released {
             self.schedule.wake();
         }
@@ -48,7 +51,7 @@ impl<'a> CheckpointHandler<'a> {
     }
 
     /// Scans up to `commit`, so that the position passes the operations that do not match. If the consumer has no workers, the new position
-    /// is stored only at [`IDLE_POSITION_INTERVAL`]. It counts as having workers while it is [active](PollSchedule).
+    /// is stored only at [`IDLE_POSITION_INTERVAL`]. It counts as having workers while it is [active](ConsumerWakeupSchedule).
     ///
     /// The epoch calls this for all consumers at its `POSITION_INTERVAL`, not for each commit.
     pub(crate) fn follow_commit(&mut self, now: MonotonicTime, commit: OperationIndex) {

@@ -15,30 +15,30 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::api::{ConsumerRejection, require};
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::checkpoints::CheckpointTracker;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
-use crate::consumer::parts::pending_count::PendingCounter;
-use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use crate::{ConsumerContext, filter};
 
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
 
-pub(crate) struct QueueCommandHandler<'a> {
+pub(crate) struct ConsumerQueueCommandHandler<'a> {
     name: &'a Arc<str>,
     settings: &'a ValidatedConsumerSettings,
     backlog: &'a mut DeliveryBacklog,
-    pending: &'a mut PendingCounter,
+    pending: &'a mut ConsumerBacklogCounter,
     fairness: &'a mut DispatchFairness,
-    exclusions: &'a mut WorkerExclusions,
-    checkpoints: &'a mut CheckpointTracker,
-    schedule: &'a mut PollSchedule,
+    exclusions: &'a mut WorkerSubjectExclusions,
+    checkpoints: &'a mut ConsumerCheckpointTracker,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
-impl<'a> QueueCommandHandler<'a> {
+impl<'a> ConsumerQueueCommandHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             name: &consumer.name,
@@ -72,10 +72,12 @@ impl<'a> QueueCommandHandler<'a> {
         let subjects: BTreeSet<_> = request.subjects.iter().map(String::as_str).collect();
         let waits = |subject: &str, queue: &OpenQueue| {
             let has_failed = match queue.state {
-                OpenQueueState::Parked | OpenQueueState::Waiting { .. } => true,
-                OpenQueueState::Ready { .. } | OpenQueueState::Scheduled { .. } => queue.failures > 0,
-                OpenQueueState::Leased { .. } => request.force,
-                OpenQueueState::Held { .. } => false,
+                ActiveDeliveryQueueState::Parked | ActiveDeliveryQueueState::Waiting { .. } => true,
+                ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Scheduled { .. } => {
+                    queue.failures > 0
+                }
+                ActiveDeliveryQueueState::Leased { .. } => request.force,
+                ActiveDeliveryQueueState::Held { .. } => false,
             };
             has_failed && (request.all || subjects.contains(subject))
         };
@@ -177,7 +179,7 @@ impl<'a> QueueCommandHandler<'a> {
         self.check_redelivery(request)?;
         let subject: Arc<str> = request.subject.as_str().into();
         let from = OperationIndex(request.from_index);
-        let held = OpenQueueState::Held { command };
+        let held = ActiveDeliveryQueueState::Held { command };
         let open = self.backlog.queues.get(&subject);
         plant!(RedeliveryIgnoresLease if open.is_some_and(|it| from >= it.next), return Ok(0));
         match open {
@@ -232,7 +234,7 @@ impl<'a> QueueCommandHandler<'a> {
         )
     }
 
-    /// Holds a queue until the command is committed. A running lease ends, and its worker is [excluded](WorkerExclusions) from the queue.
+    /// Holds a queue until the command is committed. A running lease ends, and its worker is [excluded](WorkerSubjectExclusions) from the queue.
     fn hold_queue(&mut self, command: u64, subject: &Arc<str>) {
         self.backlog.queues.edit(subject, |queue| {
             let is_leased = queue.is_leased();
@@ -242,7 +244,7 @@ impl<'a> QueueCommandHandler<'a> {
                 self.exclusions.add(subject, &lease.grant);
             }
             queue.rewind();
-            queue.state = OpenQueueState::Held { command };
+            queue.state = ActiveDeliveryQueueState::Held { command };
         });
     }
 
@@ -264,7 +266,7 @@ fn is_in_lease(queue: &OpenQueue, from: OperationIndex) -> bool {
 }
 
 /// Makes sure that the operations from this index on come after the queue's lease, however its worker responds.
-fn rewind_to(queue: &mut OpenQueue, from: OperationIndex, held: OpenQueueState) {
+fn rewind_to(queue: &mut OpenQueue, from: OperationIndex, held: ActiveDeliveryQueueState) {
     if from <= queue.next {
         queue.empty_lease();
     } else if let Some(lease) = &mut queue.lease {

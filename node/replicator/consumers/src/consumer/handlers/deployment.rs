@@ -17,29 +17,29 @@ use raftlog_time::MonotonicTime;
 use crate::api::ConsumerRejection;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::checkpoints::CheckpointTracker;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::pulls::WaitingPulls;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::parts::workers::{ENTRY_GRACE_PERIOD, KnownWorker, WorkerRegistry};
 use crate::filter;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use crate::worker_name::WorkerName;
 
-pub(crate) struct DeploymentHandler<'a> {
+pub(crate) struct ConsumerWorkerRolloutHandler<'a> {
     served_since: MonotonicTime,
     settings: &'a ValidatedConsumerSettings,
     pulls: &'a WaitingPulls,
     backlog: &'a mut DeliveryBacklog,
     workers: &'a mut WorkerRegistry,
-    exclusions: &'a mut WorkerExclusions,
+    exclusions: &'a mut WorkerSubjectExclusions,
     updates: &'a mut PendingSettingsUpdates,
-    checkpoints: &'a mut CheckpointTracker,
-    schedule: &'a mut PollSchedule,
+    checkpoints: &'a mut ConsumerCheckpointTracker,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
-impl<'a> DeploymentHandler<'a> {
+impl<'a> ConsumerWorkerRolloutHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             served_since: consumer.served_since,

@@ -8,17 +8,17 @@ use raftlog_proto::v1;
 use raftlog_time::MonotonicTime;
 
 use super::eligibility::PullEligibility;
-use super::suspects::{PullAdmission, SuspectHandler};
+use super::suspects::{PoisonMessageHandler, PullLeaseAllowance};
 use crate::ConsumerContext;
 use crate::consumer::budget::{LOW_WATERMARK_DIVISOR, ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
-use crate::consumer::parts::backlog::{CacheFullPolicy, DeliveryBacklog, MatchPlacement};
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::backlog::{BacklogOperationPlacement, CacheFullPolicy, DeliveryBacklog};
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
-use crate::consumer::parts::lease::LeaseGrant;
+use crate::consumer::parts::lease::QueueLeaseGrant;
 use crate::consumer::parts::prefetch::PrefetchPolicy;
 use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls, pull_response};
-use crate::consumer::parts::queues::QueueListKind;
-use crate::consumer::parts::reservations::WorkerReservations;
+use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
+use crate::consumer::parts::reservations::LastAttemptWorkerReservations;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::consumer::{Consumer, delay};
@@ -32,7 +32,7 @@ const LOW_WATERMARK_BYTES: usize = 64 << 10;
 /// For each list of ready queues, the turn at which a pull continues its search. It may take none of the earlier queues, so it examines
 /// each of them once, not once for each lease.
 #[derive(Debug, Default)]
-struct ReadyListCursors {
+struct ReadyQueueDispatchCursors {
     first_attempts: u64,
     retries: u64,
 }
@@ -40,14 +40,14 @@ struct ReadyListCursors {
 pub(crate) struct LeaseDispatcher<'a> {
     gives_leases: bool,
     settings: &'a ValidatedConsumerSettings,
-    exclusions: &'a WorkerExclusions,
+    exclusions: &'a WorkerSubjectExclusions,
     backlog: &'a mut DeliveryBacklog,
     prefetch: &'a mut PrefetchPolicy,
     pulls: &'a mut WaitingPulls,
     tokens: &'a mut LeaseTokenIssuer,
     fairness: &'a mut DispatchFairness,
     workers: &'a mut WorkerRegistry,
-    reservations: &'a mut WorkerReservations,
+    reservations: &'a mut LastAttemptWorkerReservations,
 }
 
 impl<'a> LeaseDispatcher<'a> {
@@ -74,8 +74,8 @@ impl<'a> LeaseDispatcher<'a> {
         }
     }
 
-    fn suspects(&mut self) -> SuspectHandler<'_> {
-        SuspectHandler {
+    fn suspects(&mut self) -> PoisonMessageHandler<'_> {
+        PoisonMessageHandler {
             settings: self.settings,
             backlog: self.backlog,
             pulls: self.pulls,
@@ -135,12 +135,12 @@ impl<'a> LeaseDispatcher<'a> {
     ) -> Vec<v1::Lease> {
         let mut leases = Vec::new();
         let mut bytes = 0;
-        let mut skipped = ReadyListCursors::default();
+        let mut skipped = ReadyQueueDispatchCursors::default();
         let due_through = delay::due_through(self.settings, context);
         plant!(OpenQueueIgnoresDelay, let due_through = raftlog_time::UnixMicros(u64::MAX));
         let first_attempt = self.eligibility().first_for(
             pull,
-            QueueListKind::FirstAttempt,
+            DeliveryQueueSchedulingClass::FirstAttempt,
             &mut skipped.first_attempts,
             context,
         );
@@ -194,7 +194,7 @@ impl<'a> LeaseDispatcher<'a> {
     ) -> Option<v1::Lease> {
         let number = self.tokens.issue();
         let token = self.tokens.token_of(number);
-        let terms = LeaseGrant {
+        let terms = QueueLeaseGrant {
             number,
             worker: pull.worker.clone(),
             pull: pull.number,
@@ -221,9 +221,9 @@ impl<'a> LeaseDispatcher<'a> {
             if self.backlog.can_open(context) {
                 let has_room = self.backlog.queues.cached_bytes() < budget / PASSED_DIVISOR;
                 self.backlog.pass(if has_room {
-                    MatchPlacement::InCache
+                    BacklogOperationPlacement::InCache
                 } else {
-                    MatchPlacement::OnlyInLog
+                    BacklogOperationPlacement::OnlyInLog
                 });
             } else if self.backlog.is_table_full(context) {
                 return;
@@ -237,14 +237,14 @@ impl<'a> LeaseDispatcher<'a> {
         &mut self,
         now: MonotonicTime,
         pull: &WaitingPull,
-        skipped: &mut ReadyListCursors,
+        skipped: &mut ReadyQueueDispatchCursors,
         budget: usize,
         context: &ConsumerContext,
     ) -> Option<Arc<str>> {
         let suspect = match self.suspects().admit(now, pull, context) {
-            PullAdmission::Nothing => return None,
-            PullAdmission::LastAttempt(subject) => return Some(subject),
-            PullAdmission::Others { suspect } => suspect,
+            PullLeaseAllowance::Nothing => return None,
+            PullLeaseAllowance::LastAttempt(subject) => return Some(subject),
+            PullLeaseAllowance::Others { suspect } => suspect,
         };
         self.pass_matches_of_others(pull, budget, context);
         let can_open = self.backlog.can_open(context)
@@ -255,21 +255,24 @@ impl<'a> LeaseDispatcher<'a> {
                 .is_some_and(|it| self.eligibility().may_take_now(pull, it, context));
         let first_attempt = self.eligibility().first_for(
             pull,
-            QueueListKind::FirstAttempt,
+            DeliveryQueueSchedulingClass::FirstAttempt,
             &mut skipped.first_attempts,
             context,
         );
         let first_attempts_wait = can_open || first_attempt.is_some();
-        let retry = self
-            .eligibility()
-            .first_for(pull, QueueListKind::Retry, &mut skipped.retries, context);
+        let retry = self.eligibility().first_for(
+            pull,
+            DeliveryQueueSchedulingClass::Retry,
+            &mut skipped.retries,
+            context,
+        );
         let retry = retry.into_iter().chain(suspect).min();
         let retry =
             retry.filter(|_| self.fairness.is_within_retry_budget(self.backlog) || !first_attempts_wait);
         let ready_longest = first_attempt.into_iter().chain(retry).min();
         if can_open && (self.fairness.prefers_new_queue() || ready_longest.is_none()) {
             let subject = Arc::clone(&self.backlog.read_ahead.first()?.queue);
-            self.backlog.pass(MatchPlacement::InCache);
+            self.backlog.pass(BacklogOperationPlacement::InCache);
             self.fairness.prefer_ready_queue();
             return Some(subject);
         }
@@ -311,9 +314,9 @@ impl<'a> LeaseDispatcher<'a> {
                     || (next.is_healthy() && next.cached_bytes < budget / ONE_QUEUE_DIVISOR)
             });
             self.backlog.pass(if caches {
-                MatchPlacement::InCache
+                BacklogOperationPlacement::InCache
             } else {
-                MatchPlacement::OnlyInLog
+                BacklogOperationPlacement::OnlyInLog
             });
         }
         pull.operations_max

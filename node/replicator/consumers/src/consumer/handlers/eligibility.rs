@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use crate::ConsumerContext;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::pulls::WaitingPull;
 use crate::consumer::parts::queue::CachedOperation;
-use crate::consumer::parts::queues::QueueListKind;
+use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 
 pub(super) struct PullEligibility<'a> {
     pub(super) settings: &'a ValidatedConsumerSettings,
     pub(super) backlog: &'a DeliveryBacklog,
-    pub(super) exclusions: &'a WorkerExclusions,
+    pub(super) exclusions: &'a WorkerSubjectExclusions,
 }
 
 impl PullEligibility<'_> {
@@ -36,7 +36,7 @@ impl PullEligibility<'_> {
     pub(super) fn first_for(
         &self,
         pull: &WaitingPull,
-        list: QueueListKind,
+        list: DeliveryQueueSchedulingClass,
         from: &mut u64,
         context: &ConsumerContext,
     ) -> Option<(u64, Arc<str>)> {
@@ -64,7 +64,11 @@ impl PullEligibility<'_> {
     pub(super) fn depends_only_on_filter(&self, pull: &WaitingPull) -> bool {
         self.exclusions.is_empty()
             && !pull.has_own_delay(self.settings)
-            && self.backlog.queues.list(QueueListKind::Suspect).is_empty()
+            && self
+                .backlog
+                .queues
+                .list(DeliveryQueueSchedulingClass::Suspect)
+                .is_empty()
             && self.backlog.queues.load_of(&pull.worker).suspects == 0
     }
 }

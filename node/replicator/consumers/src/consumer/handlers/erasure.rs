@@ -12,27 +12,27 @@ use raftlog_time::MonotonicTime;
 
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::checkpoints::CheckpointTracker;
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::consumer::parts::erasures::ConsumerErasureState;
-use crate::consumer::parts::pending_count::PendingCounter;
-use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::reads::ConsumerReadState;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::read::ConsumerReadResult;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use crate::{ConsumerContext, filter};
 
-pub(crate) struct ErasureHandler<'a> {
+pub(crate) struct ConsumerErasureHandler<'a> {
     settings: &'a ValidatedConsumerSettings,
     backlog: &'a mut DeliveryBacklog,
     reads: &'a mut ConsumerReadState,
-    pending: &'a mut PendingCounter,
+    pending: &'a mut ConsumerBacklogCounter,
     erasures: &'a mut ConsumerErasureState,
-    checkpoints: &'a mut CheckpointTracker,
-    schedule: &'a mut PollSchedule,
+    checkpoints: &'a mut ConsumerCheckpointTracker,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
-impl<'a> ErasureHandler<'a> {
+impl<'a> ConsumerErasureHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             settings: &consumer.settings,
@@ -164,13 +164,15 @@ impl<'a> ErasureHandler<'a> {
 }
 
 /// Lets a queue without a running lease begin again with its next operation that is not erased.
-fn restart_queue(queue: &mut OpenQueue, ready: OpenQueueState) {
+fn restart_queue(queue: &mut OpenQueue, ready: ActiveDeliveryQueueState) {
     queue.lease = None;
     queue.clear_failures();
     queue.rewind();
     if matches!(
         queue.state,
-        OpenQueueState::Parked | OpenQueueState::Waiting { .. } | OpenQueueState::Scheduled { .. }
+        ActiveDeliveryQueueState::Parked
+            | ActiveDeliveryQueueState::Waiting { .. }
+            | ActiveDeliveryQueueState::Scheduled { .. }
     ) {
         queue.state = ready;
     }

@@ -11,20 +11,20 @@ use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::erasures::ConsumerErasureState;
-use crate::consumer::parts::lease::{LeaseGrant, QueueLease};
-use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::lease::{QueueLease, QueueLeaseGrant};
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, WAIT_MAX};
 use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow};
 
-pub(crate) struct QueueLoader<'a> {
+pub(crate) struct ConsumerQueueLoader<'a> {
     settings: &'a ValidatedConsumerSettings,
     backlog: &'a mut DeliveryBacklog,
     tokens: &'a mut LeaseTokenIssuer,
     erasures: &'a mut ConsumerErasureState,
 }
 
-impl<'a> QueueLoader<'a> {
+impl<'a> ConsumerQueueLoader<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             settings: &consumer.settings,
@@ -82,14 +82,14 @@ impl<'a> QueueLoader<'a> {
             queue.error.clone_from(&row.error);
         }
         if row.is_parked {
-            queue.state = OpenQueueState::Parked;
+            queue.state = ActiveDeliveryQueueState::Parked;
         } else if let Some(wait) = row.wait {
             queue.blamed = wait.blamed;
             queue.expiries = wait.expiries;
             queue.long_wait_until = Some(wait.until);
             let left = context.log_clock.map(|clock| wait.until - clock.time_at(now));
             plant!(StoredWaitIgnored, let left = None);
-            queue.state = OpenQueueState::Waiting {
+            queue.state = ActiveDeliveryQueueState::Waiting {
                 until: now + left.unwrap_or_default().min(WAIT_MAX),
             };
         }
@@ -103,18 +103,18 @@ impl<'a> QueueLoader<'a> {
         let is_at_next = |first: &OperationIndex| queue.is_some_and(|queue| queue.next == *first);
         let fits = stored.operations.first().is_none_or(is_at_next)
             && stored.operations.last().is_none_or(|last| *last <= position)
-            && queue.is_none_or(|queue| queue.state != OpenQueueState::Parked);
+            && queue.is_none_or(|queue| queue.state != ActiveDeliveryQueueState::Parked);
         if !fits {
             return;
         }
-        let leased = OpenQueueState::Leased {
+        let leased = ActiveDeliveryQueueState::Leased {
             until: now + stored.timeout.max(self.settings.lease_timeout),
         };
         if queue.is_none() {
             let empty = OpenQueue::new(leased, position + 1, UnixMicros::default(), position);
             self.backlog.queues.open(subject, empty);
         }
-        let terms = LeaseGrant {
+        let terms = QueueLeaseGrant {
             number: self.tokens.inherit(&stored.token),
             worker: stored.worker.clone(),
             pull: stored.pull,

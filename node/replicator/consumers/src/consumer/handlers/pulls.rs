@@ -10,11 +10,11 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::api::{ConsumerCallId, ConsumerRejection, require};
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls, pull_response};
 use crate::consumer::parts::queue::OpenQueue;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::settings::ValidatedConsumerSettings;
 use crate::worker_name::WorkerName;
@@ -32,8 +32,8 @@ pub(crate) struct PullHandler<'a> {
     pulls: &'a mut WaitingPulls,
     fairness: &'a mut DispatchFairness,
     workers: &'a mut WorkerRegistry,
-    exclusions: &'a mut WorkerExclusions,
-    schedule: &'a mut PollSchedule,
+    exclusions: &'a mut WorkerSubjectExclusions,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
 impl<'a> PullHandler<'a> {

@@ -12,27 +12,27 @@ use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::budget::{ONE_OPERATION_BYTES, ONE_QUEUE_DIVISOR, REFILL_ALL_DIVISOR, RETRIES_DIVISOR};
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::pulls::WaitingPulls;
-use crate::consumer::parts::queue::{CachedOperation, OpenQueue, OpenQueueState};
-use crate::consumer::parts::queues::QueueListKind;
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, CachedOperation, OpenQueue};
+use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
 use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL, REFILLS_MAX};
-use crate::consumer::parts::reservations::WorkerReservations;
+use crate::consumer::parts::reservations::LastAttemptWorkerReservations;
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight};
 use crate::settings::ValidatedConsumerSettings;
 
-pub(crate) struct RefillHandler<'a> {
+pub(crate) struct ConsumerQueueRefillHandler<'a> {
     gives_leases: bool,
     settings: &'a ValidatedConsumerSettings,
     pulls: &'a WaitingPulls,
-    exclusions: &'a WorkerExclusions,
-    reservations: &'a WorkerReservations,
+    exclusions: &'a WorkerSubjectExclusions,
+    reservations: &'a LastAttemptWorkerReservations,
     backlog: &'a mut DeliveryBacklog,
     reads: &'a mut ConsumerReadState,
 }
 
-impl<'a> RefillHandler<'a> {
+impl<'a> ConsumerQueueRefillHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             gives_leases: consumer.gives_leases(),
@@ -66,26 +66,40 @@ impl<'a> RefillHandler<'a> {
         let cached = self.backlog.queues.cached_bytes();
         // Returns the first queue of the list `unread`. If more than `share` is cached, it does so only if no queue of the lists `leasable`
         // is left, besides those that may have a worker exclusion.
-        let first = |unread, leasable: &[QueueListKind], share| {
+        let first = |unread, leasable: &[DeliveryQueueSchedulingClass], share| {
             let has_room = cached < share || queues.count(leasable) <= self.exclusions.len();
             queues.list(unread).first().filter(|_| has_room)
         };
         let candidates = [
-            first(QueueListKind::Unread, &[QueueListKind::FirstAttempt], budget),
             first(
-                QueueListKind::UnreadRetry,
-                &[QueueListKind::Retry, QueueListKind::Suspect],
+                DeliveryQueueSchedulingClass::Unread,
+                &[DeliveryQueueSchedulingClass::FirstAttempt],
+                budget,
+            ),
+            first(
+                DeliveryQueueSchedulingClass::UnreadRetry,
+                &[
+                    DeliveryQueueSchedulingClass::Retry,
+                    DeliveryQueueSchedulingClass::Suspect,
+                ],
                 budget / RETRIES_DIVISOR,
             ),
             // A search for operations that are gone may take long, so it begins only while no other refill is in progress.
-            first(QueueListKind::Gone, &[QueueListKind::FirstAttempt], budget)
-                .filter(|_| !self.reads.has_refills()),
+            first(
+                DeliveryQueueSchedulingClass::Gone,
+                &[DeliveryQueueSchedulingClass::FirstAttempt],
+                budget,
+            )
+            .filter(|_| !self.reads.has_refills()),
         ];
         let subject = match candidates.into_iter().flatten().min() {
             Some((_, subject)) => Arc::clone(subject),
             // One such read at a time keeps the memory bounded, because the pull takes its result at once.
             None if !self.reads.has_refills()
-                && queues.count(&[QueueListKind::Unread, QueueListKind::UnreadRetry]) > 0 =>
+                && queues.count(&[
+                    DeliveryQueueSchedulingClass::Unread,
+                    DeliveryQueueSchedulingClass::UnreadRetry,
+                ]) > 0 =>
             {
                 self.awaited_queue()?
             }
@@ -97,13 +111,13 @@ impl<'a> RefillHandler<'a> {
         let reads_ahead = queue.is_healthy() && queue.retained_from.is_none() && cached < budget;
         // The queues that are about to need the cache share the budget equally.
         let sharing = queues.count(&[
-            QueueListKind::FirstAttempt,
-            QueueListKind::Unread,
-            QueueListKind::Reading,
-            QueueListKind::LeasedFirstAttempt,
+            DeliveryQueueSchedulingClass::FirstAttempt,
+            DeliveryQueueSchedulingClass::Unread,
+            DeliveryQueueSchedulingClass::Reading,
+            DeliveryQueueSchedulingClass::LeasedFirstAttempt,
         ]);
         if reads_ahead
-            && queues.list(QueueListKind::Unread).len() > REFILLS_MAX
+            && queues.list(DeliveryQueueSchedulingClass::Unread).len() > REFILLS_MAX
             && self.reads.may_refill_all()
         {
             self.reads.begin_refill_all();
@@ -162,7 +176,9 @@ impl<'a> RefillHandler<'a> {
                 check_next_operation(queue, &found, ready);
             }
             // The result is of no use if the queue has moved on meanwhile.
-            if !matches!(queue.state, OpenQueueState::Ready { .. }) || queue.read_through + 1 != from {
+            if !matches!(queue.state, ActiveDeliveryQueueState::Ready { .. })
+                || queue.read_through + 1 != from
+            {
                 return;
             }
             match found {
@@ -176,7 +192,7 @@ impl<'a> RefillHandler<'a> {
                 }
                 ConsumerReadResult::Gone { first } if queue.cached.is_empty() => {
                     queue.retained_from = Some(first);
-                    queue.state = OpenQueueState::Waiting {
+                    queue.state = ActiveDeliveryQueueState::Waiting {
                         until: now + IDLE_INTERVAL,
                     };
                 }
@@ -234,7 +250,11 @@ impl<'a> RefillHandler<'a> {
     /// A queue that a waiting pull could take if its next operation were read. The caches may be full of operations for other workers.
     fn awaited_queue(&self) -> Option<Arc<str>> {
         let unread = || {
-            let lists = [QueueListKind::Unread, QueueListKind::UnreadRetry].into_iter();
+            let lists = [
+                DeliveryQueueSchedulingClass::Unread,
+                DeliveryQueueSchedulingClass::UnreadRetry,
+            ]
+            .into_iter();
             lists
                 .flat_map(|list| self.backlog.queues.list(list))
                 .map(|(_, subject)| subject)
@@ -260,7 +280,7 @@ impl<'a> RefillHandler<'a> {
 
 /// Takes the result of a read that began at the next operation of an unchecked queue. If that operation no longer matches, the queue
 /// forgets its failures.
-fn check_next_operation(queue: &mut OpenQueue, found: &ConsumerReadResult, ready: OpenQueueState) {
+fn check_next_operation(queue: &mut OpenQueue, found: &ConsumerReadResult, ready: ActiveDeliveryQueueState) {
     let still_matches = match found {
         ConsumerReadResult::Operations { operations, .. } => {
             operations.first().is_some_and(|it| it.index == queue.next.0)
@@ -278,7 +298,7 @@ fn check_next_operation(queue: &mut OpenQueue, found: &ConsumerReadResult, ready
         queue.clear_failures();
         if matches!(
             queue.state,
-            OpenQueueState::Parked | OpenQueueState::Waiting { .. }
+            ActiveDeliveryQueueState::Parked | ActiveDeliveryQueueState::Waiting { .. }
         ) {
             queue.state = ready;
         }

@@ -10,7 +10,7 @@ use crate::consumer::budget::{READ_BYTES_MAX, SCAN_DIVISOR, SCHEDULED_BYTES};
 use crate::consumer::parts::backlog::{DeliveryBacklog, RetentionGap};
 use crate::consumer::parts::prefetch::PrefetchPolicy;
 use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL};
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::{Consumer, delay};
 use crate::read::{ConsumerReadRequest, ConsumerReadResult};
 use crate::settings::ValidatedConsumerSettings;
@@ -18,15 +18,15 @@ use crate::settings::ValidatedConsumerSettings;
 /// The size of a scan of an inactive consumer.
 const IDLE_SCAN_BYTES: usize = 16 << 10;
 
-pub(crate) struct ScanHandler<'a> {
+pub(crate) struct ConsumerLogScanHandler<'a> {
     settings: &'a ValidatedConsumerSettings,
     prefetch: &'a PrefetchPolicy,
-    schedule: &'a PollSchedule,
+    schedule: &'a ConsumerWakeupSchedule,
     backlog: &'a mut DeliveryBacklog,
     reads: &'a mut ConsumerReadState,
 }
 
-impl<'a> ScanHandler<'a> {
+impl<'a> ConsumerLogScanHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             settings: &consumer.settings,

@@ -7,27 +7,27 @@ use raftlog_time::MonotonicTime;
 
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::pending_count::PendingCounter;
+use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::reads::ConsumerReadState;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::effect::ConsumerEffect;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use crate::{ConsumerContext, filter};
 
-pub(crate) struct SettingsHandler<'a> {
+pub(crate) struct ConsumerSettingsHandler<'a> {
     name: &'a Arc<str>,
     settings: &'a mut ValidatedConsumerSettings,
     backlog: &'a mut DeliveryBacklog,
     reads: &'a mut ConsumerReadState,
-    pending: &'a mut PendingCounter,
+    pending: &'a mut ConsumerBacklogCounter,
     workers: &'a mut WorkerRegistry,
     updates: &'a mut PendingSettingsUpdates,
-    schedule: &'a mut PollSchedule,
+    schedule: &'a mut ConsumerWakeupSchedule,
 }
 
-impl<'a> SettingsHandler<'a> {
+impl<'a> ConsumerSettingsHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             name: &consumer.name,

@@ -12,16 +12,16 @@ use raftlog_time::MonotonicTime;
 use super::eligibility::PullEligibility;
 use crate::ConsumerContext;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls};
-use crate::consumer::parts::queues::QueueListKind;
-use crate::consumer::parts::reservations::{WorkerReservation, WorkerReservations};
+use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
+use crate::consumer::parts::reservations::{LastAttemptWorkerReservation, LastAttemptWorkerReservations};
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::settings::ValidatedConsumerSettings;
 
 /// The leases that a pull may get now.
 #[derive(Debug)]
-pub(super) enum PullAdmission {
+pub(super) enum PullLeaseAllowance {
     /// Its worker runs a last attempt, or is reserved for one.
     Nothing,
     /// Only the last attempt of this suspect.
@@ -30,49 +30,49 @@ pub(super) enum PullAdmission {
     Others { suspect: Option<(u64, Arc<str>)> },
 }
 
-pub(super) struct SuspectHandler<'a> {
+pub(super) struct PoisonMessageHandler<'a> {
     pub(super) settings: &'a ValidatedConsumerSettings,
     pub(super) backlog: &'a DeliveryBacklog,
     pub(super) pulls: &'a WaitingPulls,
-    pub(super) exclusions: &'a WorkerExclusions,
+    pub(super) exclusions: &'a WorkerSubjectExclusions,
     pub(super) workers: &'a mut WorkerRegistry,
-    pub(super) reservations: &'a mut WorkerReservations,
+    pub(super) reservations: &'a mut LastAttemptWorkerReservations,
 }
 
-impl SuspectHandler<'_> {
+impl PoisonMessageHandler<'_> {
     /// Decides what a pull may get next. If a last attempt needs an idle worker, this may reserve the worker of the pull.
     pub(super) fn admit(
         &mut self,
         now: MonotonicTime,
         pull: &WaitingPull,
         context: &ConsumerContext,
-    ) -> PullAdmission {
+    ) -> PullLeaseAllowance {
         let load = self.backlog.queues.load_of(&pull.worker);
         let holds_suspect = load.suspects > 0;
         plant!(SuspectsShareAWorker, let holds_suspect = false);
         if pull.worker.is_named() && holds_suspect {
             let worker = self.workers.get(&pull.worker);
             if worker.is_some_and(|worker| now < worker.alone_until) {
-                return PullAdmission::Nothing;
+                return PullLeaseAllowance::Nothing;
             }
-            return PullAdmission::Others { suspect: None };
+            return PullLeaseAllowance::Others { suspect: None };
         }
         let eligibility = PullEligibility {
             settings: self.settings,
             backlog: self.backlog,
             exclusions: self.exclusions,
         };
-        let suspect = eligibility.first_for(pull, QueueListKind::Suspect, &mut 0, context);
+        let suspect = eligibility.first_for(pull, DeliveryQueueSchedulingClass::Suspect, &mut 0, context);
         let Some(subject) = suspect.as_ref().map(|(_, subject)| Arc::clone(subject)) else {
-            return PullAdmission::Others { suspect };
+            return PullLeaseAllowance::Others { suspect };
         };
         if !pull.worker.is_named() {
-            return PullAdmission::Others { suspect };
+            return PullLeaseAllowance::Others { suspect };
         }
         let queue = self.backlog.queues.get(&subject);
         if !queue.is_some_and(|queue| self.settings.parks_after(queue.blamed.saturating_add(1))) {
             self.workers.mark_seen(now, &pull.worker).alone_until = MonotonicTime::default();
-            return PullAdmission::Others { suspect };
+            return PullLeaseAllowance::Others { suspect };
         }
         let reservation = self.reservations.get(&subject);
         let reservation = reservation
@@ -82,16 +82,16 @@ impl SuspectHandler<'_> {
         if load.leases == 0 || is_overdue {
             self.reservations.remove(&subject);
             self.workers.mark_seen(now, &pull.worker).alone_until = until;
-            return PullAdmission::LastAttempt(subject);
+            return PullLeaseAllowance::LastAttempt(subject);
         }
         match reservation {
-            Some(reservation) if reservation.worker == pull.worker => PullAdmission::Nothing,
-            Some(_) => PullAdmission::Others { suspect: None },
+            Some(reservation) if reservation.worker == pull.worker => PullLeaseAllowance::Nothing,
+            Some(_) => PullLeaseAllowance::Others { suspect: None },
             None => {
                 let worker = pull.worker.clone();
                 self.reservations
-                    .insert(subject, WorkerReservation { worker, until });
-                PullAdmission::Nothing
+                    .insert(subject, LastAttemptWorkerReservation { worker, until });
+                PullLeaseAllowance::Nothing
             }
         }
     }

@@ -9,8 +9,8 @@ use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::queue::{CachedOperation, OpenQueue, OpenQueueState};
-use super::queues::{OpenQueueTable, QueueListKind};
+use super::queue::{ActiveDeliveryQueueState, CachedOperation, OpenQueue};
+use super::queues::{ActiveDeliveryQueueTable, DeliveryQueueSchedulingClass};
 use super::read_ahead::ReadAheadBuffer;
 use crate::api::ConsumerRejection;
 use crate::consumer::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
@@ -20,7 +20,7 @@ use crate::{ConsumerContext, filter};
 
 /// Where a match is kept when the position passes it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum MatchPlacement {
+pub(crate) enum BacklogOperationPlacement {
     /// Its queue caches it, unless the queue lacks earlier operations.
     InCache,
     /// A refill has to read it again.
@@ -52,7 +52,7 @@ pub(crate) struct DeliveryBacklog {
     order: DeliveryOrder,
     /// The matches after the position, which also determine the position.
     pub(crate) read_ahead: ReadAheadBuffer,
-    pub(crate) queues: OpenQueueTable,
+    pub(crate) queues: ActiveDeliveryQueueTable,
     /// The filters of the present workers at the last review. Empty if there is no worker, or one that takes everything.
     served_filters: Vec<Arc<ConsumerFilter>>,
     /// A pull, a status or a checkpoint needs to know the matches up to and including this committed index. A scan whose first index is
@@ -69,7 +69,7 @@ impl DeliveryBacklog {
         Self {
             order,
             read_ahead: ReadAheadBuffer::after(position),
-            queues: OpenQueueTable::default(),
+            queues: ActiveDeliveryQueueTable::default(),
             served_filters: Vec::new(),
             wanted_through: OperationIndex(0),
             gap: None,
@@ -169,9 +169,9 @@ impl DeliveryBacklog {
             }
             let caches = would_cache && !is_long && !is_full;
             self.pass(if caches {
-                MatchPlacement::InCache
+                BacklogOperationPlacement::InCache
             } else {
-                MatchPlacement::OnlyInLog
+                BacklogOperationPlacement::OnlyInLog
             });
         }
     }
@@ -188,15 +188,15 @@ impl DeliveryBacklog {
                 queue.cached_bytes < budget / ONE_QUEUE_DIVISOR && self.queues.cached_bytes() < budget;
             let caches = queue.is_healthy() && has_room;
             self.pass(if caches {
-                MatchPlacement::InCache
+                BacklogOperationPlacement::InCache
             } else {
-                MatchPlacement::OnlyInLog
+                BacklogOperationPlacement::OnlyInLog
             });
         }
     }
 
     /// Moves the position past the next match, and opens its queue if necessary.
-    pub(crate) fn pass(&mut self, keep: MatchPlacement) {
+    pub(crate) fn pass(&mut self, keep: BacklogOperationPlacement) {
         let Some(first) = self.read_ahead.pop() else {
             return;
         };
@@ -216,8 +216,8 @@ impl DeliveryBacklog {
         self.queues.edit(&subject, |queue| {
             if queue.is_complete() {
                 match keep {
-                    MatchPlacement::InCache if !queue.is_unserved => queue.push(first),
-                    MatchPlacement::InCache | MatchPlacement::OnlyInLog => {
+                    BacklogOperationPlacement::InCache if !queue.is_unserved => queue.push(first),
+                    BacklogOperationPlacement::InCache | BacklogOperationPlacement::OnlyInLog => {
                         // The queue has no unread operation before this one, so its refill can begin here.
                         queue.read_through = index - 1;
                         queue.find_next();
@@ -251,9 +251,9 @@ impl DeliveryBacklog {
     /// not count.
     pub(crate) fn is_refilling(&self) -> bool {
         self.queues.count(&[
-            QueueListKind::Unread,
-            QueueListKind::UnreadRetry,
-            QueueListKind::Reading,
+            DeliveryQueueSchedulingClass::Unread,
+            DeliveryQueueSchedulingClass::UnreadRetry,
+            DeliveryQueueSchedulingClass::Reading,
         ]) > 0
     }
 
@@ -285,14 +285,19 @@ impl DeliveryBacklog {
             .read_ahead
             .first_scheduled()
             .is_some_and(|(_, time)| time <= due_through);
-        has_due_match || self.queues.due(QueueListKind::Scheduled, due_through.0).is_some()
+        has_due_match
+            || self
+                .queues
+                .due(DeliveryQueueSchedulingClass::Scheduled, due_through.0)
+                .is_some()
     }
 
     /// Makes the operations that have become due available for leases.
     pub(crate) fn release_due(&mut self, settings: &ValidatedConsumerSettings, context: &ConsumerContext) {
         let due_through = delay::due_through(settings, context);
         self.read_ahead.release(due_through, settings);
-        self.queues.release_due(QueueListKind::Scheduled, due_through.0);
+        self.queues
+            .release_due(DeliveryQueueSchedulingClass::Scheduled, due_through.0);
     }
 
     /// Has a queue that was chosen for a lease wait if its next operation is not due. Returns whether it waits.
@@ -305,7 +310,7 @@ impl DeliveryBacklog {
             return false;
         };
         self.queues.edit(subject, |queue| {
-            queue.state = OpenQueueState::Scheduled { time };
+            queue.state = ActiveDeliveryQueueState::Scheduled { time };
             queue.rewind();
         });
         true

@@ -7,7 +7,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::DeliveryBacklog;
-use super::schedule::PollSchedule;
+use super::schedule::ConsumerWakeupSchedule;
 use crate::stored::StoredConsumer;
 
 /// The changes of a consumer since its last checkpoint, besides those of its backlog.
@@ -21,7 +21,7 @@ struct ConsumerDirtyFlags {
 
 /// A consumer's progress in passing its leases on to the next epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LeaseHandoverState {
+enum QueueLeaseHandoverState {
     NotBegun,
     /// No lease begins or ends any more, and the next checkpoint has to store those that run.
     Due,
@@ -30,11 +30,11 @@ enum LeaseHandoverState {
 
 /// Knows the stored state of a consumer. A change stays due until a checkpoint has taken it.
 #[derive(Debug)]
-pub(crate) struct CheckpointTracker {
+pub(crate) struct ConsumerCheckpointTracker {
     /// The consumer gives no lease until the command with this number is committed.
     held_by: Option<u64>,
     dirty: ConsumerDirtyFlags,
-    handover: LeaseHandoverState,
+    handover: QueueLeaseHandoverState,
     /// While the stored position is before this operation, each move of the position is stored.
     store_through: OperationIndex,
     /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
@@ -45,12 +45,12 @@ pub(crate) struct CheckpointTracker {
     stored_at: MonotonicTime,
 }
 
-impl CheckpointTracker {
+impl ConsumerCheckpointTracker {
     pub(crate) fn new(now: MonotonicTime) -> Self {
         Self {
             held_by: None,
             dirty: ConsumerDirtyFlags::default(),
-            handover: LeaseHandoverState::NotBegun,
+            handover: QueueLeaseHandoverState::NotBegun,
             store_through: OperationIndex(0),
             stored: None,
             stored_at: now,
@@ -88,14 +88,14 @@ impl CheckpointTracker {
     }
 
     /// Holds the whole consumer until this command is committed.
-    pub(crate) fn hold(&mut self, command: u64, schedule: &mut PollSchedule) {
+    pub(crate) fn hold(&mut self, command: u64, schedule: &mut ConsumerWakeupSchedule) {
         self.held_by = Some(command);
         self.note_command();
         schedule.wake();
     }
 
     /// Ends the hold if its command is among those up to this number, which are committed.
-    pub(crate) fn end_hold(&mut self, committed: u64, schedule: &mut PollSchedule) {
+    pub(crate) fn end_hold(&mut self, committed: u64, schedule: &mut ConsumerWakeupSchedule) {
         if self.held_by.take_if(|command| *command <= committed).is_some() {
             schedule.wake();
         }
@@ -109,16 +109,16 @@ impl CheckpointTracker {
     }
 
     pub(crate) fn has_begun_handover(&self) -> bool {
-        self.handover != LeaseHandoverState::NotBegun
+        self.handover != QueueLeaseHandoverState::NotBegun
     }
 
     /// Has the next checkpoint store the running leases, so that the next epoch continues them.
     pub(crate) fn hand_over_leases(&mut self) {
-        self.handover = LeaseHandoverState::Due;
+        self.handover = QueueLeaseHandoverState::Due;
     }
 
     pub(crate) fn is_handover_due(&self) -> bool {
-        self.handover == LeaseHandoverState::Due
+        self.handover == QueueLeaseHandoverState::Due
     }
 
     /// Whether the consumer may differ from its stored state, so that the next checkpoint has to compare them.
@@ -170,7 +170,7 @@ impl CheckpointTracker {
         }
         self.dirty = ConsumerDirtyFlags::default();
         if self.is_handover_due() {
-            self.handover = LeaseHandoverState::Stored;
+            self.handover = QueueLeaseHandoverState::Stored;
         }
         backlog.mark_stored();
         change

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::lease::LeaseGrant;
+use super::lease::QueueLeaseGrant;
 use crate::worker_name::WorkerName;
 
 /// Maximum number of exclusions. The oldest is evicted for a new one.
 const EXCLUSIONS_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub(crate) struct WorkerExclusion {
+pub(crate) struct WorkerSubjectExclusion {
     subject: Arc<str>,
     pub(crate) worker: WorkerName,
     /// The number of the pull that got the lease, or 0.
@@ -20,13 +20,13 @@ pub(crate) struct WorkerExclusion {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct WorkerExclusions {
+pub(crate) struct WorkerSubjectExclusions {
     /// By the number of the lease that was ended.
-    by_lease: BTreeMap<u64, WorkerExclusion>,
+    by_lease: BTreeMap<u64, WorkerSubjectExclusion>,
     by_subject: BTreeMap<Arc<str>, BTreeSet<WorkerName>>,
 }
 
-impl WorkerExclusions {
+impl WorkerSubjectExclusions {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_lease.is_empty()
     }
@@ -36,7 +36,7 @@ impl WorkerExclusions {
     }
 
     /// Excludes the worker of a lease from its queue. Does nothing for an unnamed worker, which cannot be distinguished from others.
-    pub(crate) fn add(&mut self, subject: &Arc<str>, lease: &LeaseGrant) {
+    pub(crate) fn add(&mut self, subject: &Arc<str>, lease: &QueueLeaseGrant) {
         let worker = &lease.worker;
         if !worker.is_named() || self.excludes(subject, worker) {
             return;
@@ -46,7 +46,7 @@ impl WorkerExclusions {
         {
             self.remove(oldest);
         }
-        let exclusion = WorkerExclusion {
+        let exclusion = WorkerSubjectExclusion {
             subject: Arc::clone(subject),
             worker: worker.clone(),
             pull: lease.pull,
@@ -58,7 +58,7 @@ impl WorkerExclusions {
 
     /// Removes the exclusion that began with this lease, if there is one.
     pub(crate) fn remove(&mut self, lease: u64) {
-        let Some(WorkerExclusion { subject, worker, .. }) = self.by_lease.remove(&lease) else {
+        let Some(WorkerSubjectExclusion { subject, worker, .. }) = self.by_lease.remove(&lease) else {
             return;
         };
         if let Some(workers) = self.by_subject.get_mut(&subject) {
@@ -70,7 +70,7 @@ impl WorkerExclusions {
     }
 
     /// Removes the exclusions whose workers will never respond with their tokens.
-    pub(crate) fn remove_if(&mut self, is_void: impl Fn(&WorkerExclusion) -> bool) {
+    pub(crate) fn remove_if(&mut self, is_void: impl Fn(&WorkerSubjectExclusion) -> bool) {
         let void = self.by_lease.iter().filter(|(_, exclusion)| is_void(exclusion));
         let leases: Vec<u64> = void.map(|(lease, _)| *lease).collect();
         for lease in leases {

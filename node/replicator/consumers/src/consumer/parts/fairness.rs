@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::DeliveryBacklog;
-use super::queues::QueueListKind;
+use super::queues::DeliveryQueueSchedulingClass;
 use crate::ConsumerContext;
 
 /// While first attempts wait, they get this many times as many leases and as much leased time as retries.
@@ -52,8 +52,14 @@ impl DispatchFairness {
     }
 
     pub(crate) fn is_within_retry_budget(&self, backlog: &DeliveryBacklog) -> bool {
-        let first_attempts = backlog.queues.list(QueueListKind::LeasedFirstAttempt).len();
-        let retries = backlog.queues.list(QueueListKind::LeasedRetry).len();
+        let first_attempts = backlog
+            .queues
+            .list(DeliveryQueueSchedulingClass::LeasedFirstAttempt)
+            .len();
+        let retries = backlog
+            .queues
+            .list(DeliveryQueueSchedulingClass::LeasedRetry)
+            .len();
         self.debt.is_zero()
             && (retries == 0 || FIRST_ATTEMPTS_PER_RETRY as usize * (retries + 1) <= first_attempts)
     }
@@ -71,19 +77,24 @@ impl DispatchFairness {
         let leased =
             |list| elapsed.saturating_mul(u32::try_from(backlog.queues.list(list).len()).unwrap_or(u32::MAX));
         let is_unscanned = backlog.read_ahead.first().is_none() && backlog.has_unscanned();
-        let others_wait = backlog
-            .queues
-            .count(&[QueueListKind::FirstAttempt, QueueListKind::Unread])
-            > 0
+        let others_wait = backlog.queues.count(&[
+            DeliveryQueueSchedulingClass::FirstAttempt,
+            DeliveryQueueSchedulingClass::Unread,
+        ]) > 0
             || backlog.can_open(context)
             || is_unscanned;
         let mut debt = self.debt;
         if others_wait {
-            debt = debt
-                .saturating_add(leased(QueueListKind::LeasedRetry).saturating_mul(FIRST_ATTEMPTS_PER_RETRY));
-        } else if backlog.queues.list(QueueListKind::LeasedFirstAttempt).is_empty() {
+            debt = debt.saturating_add(
+                leased(DeliveryQueueSchedulingClass::LeasedRetry).saturating_mul(FIRST_ATTEMPTS_PER_RETRY),
+            );
+        } else if backlog
+            .queues
+            .list(DeliveryQueueSchedulingClass::LeasedFirstAttempt)
+            .is_empty()
+        {
             debt = Duration::ZERO;
         }
-        self.debt = debt.saturating_sub(leased(QueueListKind::LeasedFirstAttempt));
+        self.debt = debt.saturating_sub(leased(DeliveryQueueSchedulingClass::LeasedFirstAttempt));
     }
 }

@@ -10,7 +10,7 @@ use crate::worker_name::WorkerName;
 
 /// To whom a lease was issued, and when.
 #[derive(Debug)]
-pub(crate) struct LeaseGrant {
+pub(crate) struct QueueLeaseGrant {
     /// The number in its token.
     pub(crate) number: u64,
     pub(crate) worker: WorkerName,
@@ -21,10 +21,10 @@ pub(crate) struct LeaseGrant {
     pub(crate) timeout: Duration,
 }
 
-/// A lease whose token is still accepted. It **runs** while its queue is [`OpenQueueState::Leased`](super::queue::OpenQueueState::Leased), and has otherwise expired.
+/// A lease whose token is still accepted. It **runs** while its queue is [`ActiveDeliveryQueueState::Leased`](super::queue::ActiveDeliveryQueueState::Leased), and has otherwise expired.
 #[derive(Debug)]
 pub(crate) struct QueueLease {
-    pub(crate) grant: LeaseGrant,
+    pub(crate) grant: QueueLeaseGrant,
     /// Its operations that are not done.
     pub(crate) operations: VecDeque<(OperationIndex, UnixMicros)>,
     /// When it began, or an operation of it was last done.
@@ -43,7 +43,7 @@ pub(crate) struct QueueLease {
 impl QueueLease {
     pub(crate) fn new(
         now: MonotonicTime,
-        grant: LeaseGrant,
+        grant: QueueLeaseGrant,
         operations: VecDeque<(OperationIndex, UnixMicros)>,
     ) -> Self {
         Self {

@@ -17,7 +17,7 @@ use crate::settings::ValidatedConsumerSettings;
 /// A running count of the operations that are not done. It begins with those that were there when it was created, adds later matches, and
 /// subtracts the operations that were done since. So each operation is counted once, however often clients ask.
 #[derive(Debug)]
-struct PendingCount {
+struct RunningBacklogCount {
     /// Distinguishes the results of this count's reads from those of an earlier count.
     number: u64,
     /// The queues that were open at the beginning, and whose operations still have to be counted in the log. Each has its subject, and its
@@ -25,14 +25,14 @@ struct PendingCount {
     uncounted: Vec<(Arc<str>, OperationIndex, OperationIndex)>,
     /// The number of operations in the other queues that were open at the beginning.
     in_queues: u64,
-    /// The value of [`PendingCounter::done`] at the beginning.
+    /// The value of [`ConsumerBacklogCounter::done`] at the beginning.
     done_before: u64,
     /// The number of matches that the position had passed at the beginning.
     passed_before: u64,
     /// The matches that are counted.
-    all: MatchCountPosition,
+    all: FilterMatchCountAtIndex,
     /// The part of them that is known to be due.
-    due: MatchCountPosition,
+    due: FilterMatchCountAtIndex,
     /// The last count of due matches has searched up to this index.
     due_searched: OperationIndex,
     /// A client has asked since that count began, and more may be due by now.
@@ -44,7 +44,7 @@ struct PendingCount {
 
 /// The number of matches up to an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct MatchCountPosition {
+struct FilterMatchCountAtIndex {
     through: OperationIndex,
     /// The value that [`ReadAheadBuffer::match_count`](super::read_ahead::ReadAheadBuffer::match_count) will have once the scan has reached `through`.
     match_count: u64,
@@ -59,17 +59,17 @@ pub(crate) struct BacklogCounts {
 
 /// Every operation that leaves the backlog has to be [recorded](Self::record_done), or else the count [invalidated](Self::invalidate).
 #[derive(Debug, Default)]
-pub(crate) struct PendingCounter {
+pub(crate) struct ConsumerBacklogCounter {
     /// The number of operations that were done since the consumer was created, loaded or reset. A new filter does not restart it. A drop
     /// counts as one operation for each queue, even if it skips several that are gone.
     done: u64,
     /// `None` until a client asks for the status.
-    current: Option<PendingCount>,
+    current: Option<RunningBacklogCount>,
     /// The sequence number of the latest pending count.
     last_number: u64,
 }
 
-impl PendingCounter {
+impl ConsumerBacklogCounter {
     pub(crate) fn record_done(&mut self, operations: usize) {
         self.done += operations as u64;
     }
@@ -88,7 +88,7 @@ impl PendingCounter {
     ) {
         // Without open queues, all that the position has passed is done. A pending count that disagrees has counted tombstones.
         let passed = backlog.read_ahead.match_count() - backlog.read_ahead.count();
-        let disagrees = |pending: &mut PendingCount| {
+        let disagrees = |pending: &mut RunningBacklogCount| {
             pending.in_queues + passed - pending.passed_before > self.done - pending.done_before
         };
         if backlog.queues.all().is_empty() {
@@ -101,7 +101,7 @@ impl PendingCounter {
     }
 
     /// Begins a pending count, and with it the depths of the queues.
-    fn new_count(&mut self, backlog: &mut DeliveryBacklog) -> PendingCount {
+    fn new_count(&mut self, backlog: &mut DeliveryBacklog) -> RunningBacklogCount {
         self.last_number += 1;
         let mut uncounted = Vec::new();
         let mut in_queues = 0;
@@ -118,7 +118,7 @@ impl PendingCounter {
                 };
             });
         }
-        PendingCount {
+        RunningBacklogCount {
             number: self.last_number,
             uncounted,
             in_queues,
@@ -275,8 +275,8 @@ impl PendingCounter {
 }
 
 /// The matches that scans have counted. All of them are due.
-fn scanned_matches(backlog: &DeliveryBacklog) -> MatchCountPosition {
-    MatchCountPosition {
+fn scanned_matches(backlog: &DeliveryBacklog) -> FilterMatchCountAtIndex {
+    FilterMatchCountAtIndex {
         through: backlog.read_ahead.scanned(),
         match_count: backlog.read_ahead.match_count(),
     }

@@ -3,8 +3,8 @@
 //! A lease has only operations that are in memory. If thousands of subjects are interleaved, the usual budget holds one operation of each,
 //! and every operation costs a lease. A consumer then **prefetches**: it borrows the memory that other consumers leave unused.
 
-use super::backlog::{CacheFullPolicy, DeliveryBacklog, MatchPlacement};
-use super::schedule::PollSchedule;
+use super::backlog::{BacklogOperationPlacement, CacheFullPolicy, DeliveryBacklog};
+use super::schedule::ConsumerWakeupSchedule;
 use crate::ConsumerContext;
 use crate::consumer::budget::{NEXT_SCAN_DIVISOR, PASSED_DIVISOR, PREFETCHED_DIVISOR, SCAN_DIVISOR};
 
@@ -65,7 +65,7 @@ impl PrefetchPolicy {
             && backlog.read_ahead.first_queue_recurs()
             && backlog.can_open(context)
         {
-            backlog.pass(MatchPlacement::InCache);
+            backlog.pass(BacklogOperationPlacement::InCache);
             backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
         }
     }
@@ -74,7 +74,7 @@ impl PrefetchPolicy {
     pub(crate) fn review(
         &mut self,
         backlog: &DeliveryBacklog,
-        schedule: &PollSchedule,
+        schedule: &ConsumerWakeupSchedule,
         context: &ConsumerContext,
     ) {
         let usual_budget = context.limits.cache_bytes;

@@ -9,9 +9,9 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::backlog::DeliveryBacklog;
-use super::exclusions::WorkerExclusions;
+use super::exclusions::WorkerSubjectExclusions;
 use super::queue::CachedOperation;
-use super::queues::OpenQueueTable;
+use super::queues::ActiveDeliveryQueueTable;
 use crate::api::{ConsumerCallId, ConsumerRejection, Response};
 use crate::consumer::delay;
 use crate::settings::{ValidatedConsumerSettings, milliseconds};
@@ -89,7 +89,7 @@ impl WaitingPull {
     }
 
     /// With the order `subject`: whether the pull may get a lease of this queue.
-    pub(crate) fn may_take_subject(&self, subject: &str, exclusions: &WorkerExclusions) -> bool {
+    pub(crate) fn may_take_subject(&self, subject: &str, exclusions: &WorkerSubjectExclusions) -> bool {
         self.wants(subject) && !exclusions.excludes(subject, &self.worker)
     }
 }
@@ -128,7 +128,7 @@ impl WaitingPulls {
     }
 
     /// Whether the worker holds a pull or a lease.
-    pub(crate) fn is_working(&self, queues: &OpenQueueTable, name: &WorkerName) -> bool {
+    pub(crate) fn is_working(&self, queues: &ActiveDeliveryQueueTable, name: &WorkerName) -> bool {
         queues.load_of(name).leases > 0 || self.pulls.iter().any(|pull| pull.worker == *name)
     }
 

@@ -14,7 +14,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::lease::{LeaseGrant, QueueLease};
+use super::lease::{QueueLease, QueueLeaseGrant};
 use crate::worker_name::WorkerName;
 
 /// A queue is a [suspect](crate::consumer::handlers::suspects) after this many expiries in a row.
@@ -44,7 +44,7 @@ impl CachedOperation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OpenQueueState {
+pub(crate) enum ActiveDeliveryQueueState {
     /// The queue can be leased once its next operation is cached. Lower turns come first.
     Ready { turn: u64 },
     /// A worker has a lease, which expires at this time.
@@ -70,7 +70,7 @@ pub(crate) struct QueueDepth {
 
 #[derive(Debug)]
 pub(crate) struct OpenQueue {
-    pub(crate) state: OpenQueueState,
+    pub(crate) state: ActiveDeliveryQueueState,
     /// The operations before this index are done. It is the index of the queue's next operation if that is leased or cached, or if the
     /// queue has failed. Otherwise, it may be lower.
     pub(crate) next: OperationIndex,
@@ -114,7 +114,7 @@ pub(crate) struct OpenQueue {
 impl OpenQueue {
     /// A queue whose operations from `next` to `last` have to be read.
     pub(crate) fn new(
-        state: OpenQueueState,
+        state: ActiveDeliveryQueueState,
         next: OperationIndex,
         time: UnixMicros,
         last: OperationIndex,
@@ -155,7 +155,7 @@ impl OpenQueue {
             && self.cached.is_empty()
             && !matches!(
                 self.state,
-                OpenQueueState::Leased { .. } | OpenQueueState::Held { .. }
+                ActiveDeliveryQueueState::Leased { .. } | ActiveDeliveryQueueState::Held { .. }
             )
     }
 
@@ -165,12 +165,12 @@ impl OpenQueue {
             && !self.is_unserved
             && matches!(
                 self.state,
-                OpenQueueState::Ready { .. } | OpenQueueState::Leased { .. }
+                ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Leased { .. }
             )
     }
 
     pub(crate) fn is_leased(&self) -> bool {
-        matches!(self.state, OpenQueueState::Leased { .. })
+        matches!(self.state, ActiveDeliveryQueueState::Leased { .. })
     }
 
     pub(crate) fn running_lease(&self) -> Option<&QueueLease> {
@@ -189,7 +189,7 @@ impl OpenQueue {
 
     /// Whether an attempt of its next operation has failed.
     pub(crate) fn has_failed(&self) -> bool {
-        self.failures > 0 || self.state == OpenQueueState::Parked
+        self.failures > 0 || self.state == ActiveDeliveryQueueState::Parked
     }
 
     /// Caches the first operation of the queue after `read_through`.
@@ -214,11 +214,11 @@ impl OpenQueue {
     pub(crate) fn lease(
         &mut self,
         now: MonotonicTime,
-        terms: LeaseGrant,
+        terms: QueueLeaseGrant,
         count: usize,
     ) -> Vec<LoggedOperation> {
         assert!(
-            matches!(self.state, OpenQueueState::Ready { .. }),
+            matches!(self.state, ActiveDeliveryQueueState::Ready { .. }),
             "a queue has one lease at a time"
         );
         let operations = self
@@ -229,7 +229,7 @@ impl OpenQueue {
             .collect();
         let indexes = self.cached.iter().take(count).map(CachedOperation::index);
         self.leased_through = indexes.fold(self.leased_through, Ord::max);
-        self.state = OpenQueueState::Leased {
+        self.state = ActiveDeliveryQueueState::Leased {
             until: now + terms.timeout,
         };
         self.lease = Some(QueueLease::new(now, terms, operations));

@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use raftlog_time::MonotonicTime;
 
-use super::queue::{OpenQueue, OpenQueueState};
+use super::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::stored::ROW_BYTES;
 use crate::worker_name::WorkerName;
 
 /// Maximum size of the rows of a consumer, so that it fits into one checkpoint.
 const ROWS_BYTES_MAX: usize = 512 << 10;
 /// The lists that are sorted by a [`MonotonicTime`].
-pub(crate) const TIMED_LISTS: [QueueListKind; 3] = [
-    QueueListKind::LeasedFirstAttempt,
-    QueueListKind::LeasedRetry,
-    QueueListKind::Waiting,
+pub(crate) const TIMED_LISTS: [DeliveryQueueSchedulingClass; 3] = [
+    DeliveryQueueSchedulingClass::LeasedFirstAttempt,
+    DeliveryQueueSchedulingClass::LeasedRetry,
+    DeliveryQueueSchedulingClass::Waiting,
 ];
 
-/// Each queue is in at most one list. A list is sorted by the turn, time or command in the [`OpenQueueState`] of its queues.
+/// Each queue is in at most one list. A list is sorted by the turn, time or command in the [`ActiveDeliveryQueueState`] of its queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QueueListKind {
+pub(crate) enum DeliveryQueueSchedulingClass {
     /// The queue can be leased for a first attempt.
     FirstAttempt,
     /// The queue can be leased again after a failure.
@@ -39,19 +39,19 @@ pub(crate) enum QueueListKind {
     LeasedFirstAttempt,
     /// The queue is leased for a retry.
     LeasedRetry,
-    /// The queue is in [`OpenQueueState::Waiting`].
+    /// The queue is in [`ActiveDeliveryQueueState::Waiting`].
     Waiting,
-    /// The queue is in [`OpenQueueState::Scheduled`].
+    /// The queue is in [`ActiveDeliveryQueueState::Scheduled`].
     Scheduled,
-    /// The queue is in [`OpenQueueState::Held`]. This variant has to be the last, because it determines the number of lists.
+    /// The queue is in [`ActiveDeliveryQueueState::Held`]. This variant has to be the last, because it determines the number of lists.
     Held,
 }
 
-/// The facts about a queue that [`OpenQueueTable`] keeps in its lists and totals. An edit compares them before and after.
+/// The facts about a queue that [`ActiveDeliveryQueueTable`] keeps in its lists and totals. An edit compares them before and after.
 #[derive(Debug, Clone, Default)]
-struct QueueSummary {
+struct DeliveryQueueIndexEntry {
     /// Its list, and its key in that list.
-    listed: Option<(QueueListKind, u64)>,
+    listed: Option<(DeliveryQueueSchedulingClass, u64)>,
     lease: Option<u64>,
     /// The worker of its running lease, and what that lease adds to the worker's load.
     holder: Option<(WorkerName, WorkerLoad)>,
@@ -66,34 +66,48 @@ pub(crate) struct WorkerLoad {
     pub(crate) suspects: usize,
 }
 
-impl QueueSummary {
+impl DeliveryQueueIndexEntry {
     fn of(queue: &OpenQueue) -> Self {
         let has_failed = queue.failures > 0;
         let listed = match (queue.state, has_failed) {
-            (OpenQueueState::Ready { .. }, _) if queue.is_unserved => None,
-            (OpenQueueState::Ready { turn }, _) if queue.retained_from.is_some() => {
-                (!queue.is_reading).then_some((QueueListKind::Gone, turn))
+            (ActiveDeliveryQueueState::Ready { .. }, _) if queue.is_unserved => None,
+            (ActiveDeliveryQueueState::Ready { turn }, _) if queue.retained_from.is_some() => {
+                (!queue.is_reading).then_some((DeliveryQueueSchedulingClass::Gone, turn))
             }
-            (OpenQueueState::Ready { turn }, _) if queue.cached.is_empty() && queue.is_reading => {
-                Some((QueueListKind::Reading, turn))
+            (ActiveDeliveryQueueState::Ready { turn }, _) if queue.cached.is_empty() && queue.is_reading => {
+                Some((DeliveryQueueSchedulingClass::Reading, turn))
             }
-            (OpenQueueState::Ready { turn }, false) if queue.cached.is_empty() => {
-                Some((QueueListKind::Unread, turn))
+            (ActiveDeliveryQueueState::Ready { turn }, false) if queue.cached.is_empty() => {
+                Some((DeliveryQueueSchedulingClass::Unread, turn))
             }
-            (OpenQueueState::Ready { turn }, true) if queue.cached.is_empty() => {
-                Some((QueueListKind::UnreadRetry, turn))
+            (ActiveDeliveryQueueState::Ready { turn }, true) if queue.cached.is_empty() => {
+                Some((DeliveryQueueSchedulingClass::UnreadRetry, turn))
             }
-            (OpenQueueState::Ready { turn }, false) => Some((QueueListKind::FirstAttempt, turn)),
-            (OpenQueueState::Ready { turn }, true) if queue.is_suspect() => {
-                Some((QueueListKind::Suspect, turn))
+            (ActiveDeliveryQueueState::Ready { turn }, false) => {
+                Some((DeliveryQueueSchedulingClass::FirstAttempt, turn))
             }
-            (OpenQueueState::Ready { turn }, true) => Some((QueueListKind::Retry, turn)),
-            (OpenQueueState::Leased { until }, false) => Some((QueueListKind::LeasedFirstAttempt, until.0)),
-            (OpenQueueState::Leased { until }, true) => Some((QueueListKind::LeasedRetry, until.0)),
-            (OpenQueueState::Waiting { until }, _) => Some((QueueListKind::Waiting, until.0)),
-            (OpenQueueState::Scheduled { time }, _) => Some((QueueListKind::Scheduled, time.0)),
-            (OpenQueueState::Held { command }, _) => Some((QueueListKind::Held, command)),
-            (OpenQueueState::Parked, _) => None,
+            (ActiveDeliveryQueueState::Ready { turn }, true) if queue.is_suspect() => {
+                Some((DeliveryQueueSchedulingClass::Suspect, turn))
+            }
+            (ActiveDeliveryQueueState::Ready { turn }, true) => {
+                Some((DeliveryQueueSchedulingClass::Retry, turn))
+            }
+            (ActiveDeliveryQueueState::Leased { until }, false) => {
+                Some((DeliveryQueueSchedulingClass::LeasedFirstAttempt, until.0))
+            }
+            (ActiveDeliveryQueueState::Leased { until }, true) => {
+                Some((DeliveryQueueSchedulingClass::LeasedRetry, until.0))
+            }
+            (ActiveDeliveryQueueState::Waiting { until }, _) => {
+                Some((DeliveryQueueSchedulingClass::Waiting, until.0))
+            }
+            (ActiveDeliveryQueueState::Scheduled { time }, _) => {
+                Some((DeliveryQueueSchedulingClass::Scheduled, time.0))
+            }
+            (ActiveDeliveryQueueState::Held { command }, _) => {
+                Some((DeliveryQueueSchedulingClass::Held, command))
+            }
+            (ActiveDeliveryQueueState::Parked, _) => None,
         };
         let load = WorkerLoad {
             leases: 1,
@@ -110,12 +124,12 @@ impl QueueSummary {
     }
 }
 
-/// The open queues of a consumer. A queue changes only through [`OpenQueueTable::edit`], which updates the lists and totals.
+/// The open queues of a consumer. A queue changes only through [`ActiveDeliveryQueueTable::edit`], which updates the lists and totals.
 #[derive(Debug, Default)]
-pub(crate) struct OpenQueueTable {
+pub(crate) struct ActiveDeliveryQueueTable {
     /// If the order is `log`, the only queue has the empty string as its subject, whatever subjects its operations have.
     by_subject: BTreeMap<Arc<str>, OpenQueue>,
-    lists: [BTreeSet<(u64, Arc<str>)>; QueueListKind::Held as usize + 1],
+    lists: [BTreeSet<(u64, Arc<str>)>; DeliveryQueueSchedulingClass::Held as usize + 1],
     /// The subject of each lease's queue, by the number of the lease.
     by_lease: BTreeMap<u64, Arc<str>>,
     /// Has only workers with running leases.
@@ -128,7 +142,7 @@ pub(crate) struct OpenQueueTable {
     pub(super) is_edited: bool,
 }
 
-impl OpenQueueTable {
+impl ActiveDeliveryQueueTable {
     pub(crate) fn all(&self) -> &BTreeMap<Arc<str>, OpenQueue> {
         &self.by_subject
     }
@@ -137,23 +151,23 @@ impl OpenQueueTable {
         self.by_subject.get(subject)
     }
 
-    pub(crate) fn list(&self, list: QueueListKind) -> &BTreeSet<(u64, Arc<str>)> {
+    pub(crate) fn list(&self, list: DeliveryQueueSchedulingClass) -> &BTreeSet<(u64, Arc<str>)> {
         &self.lists[list as usize]
     }
 
     /// The number of queues in these lists.
-    pub(crate) fn count(&self, lists: &[QueueListKind]) -> usize {
+    pub(crate) fn count(&self, lists: &[DeliveryQueueSchedulingClass]) -> usize {
         lists.iter().map(|list| self.list(*list).len()).sum()
     }
 
     /// The first queue of a list, if its turn, time or command is at most `key`.
-    pub(crate) fn due(&self, list: QueueListKind, key: u64) -> Option<Arc<str>> {
+    pub(crate) fn due(&self, list: DeliveryQueueSchedulingClass, key: u64) -> Option<Arc<str>> {
         let (_, subject) = self.list(list).first().filter(|(first, _)| *first <= key)?;
         Some(Arc::clone(subject))
     }
 
     /// Makes the queues of a list ready whose time or command is at most `key`. Returns whether there were any.
-    pub(crate) fn release_due(&mut self, list: QueueListKind, key: u64) -> bool {
+    pub(crate) fn release_due(&mut self, list: DeliveryQueueSchedulingClass, key: u64) -> bool {
         let mut has_released = false;
         while let Some(subject) = self.due(list, key) {
             let ready = self.next_turn();
@@ -198,9 +212,9 @@ impl OpenQueueTable {
     }
 
     /// Returns the state for a queue that becomes ready now. Its turn is after those of all others.
-    pub(crate) fn next_turn(&mut self) -> OpenQueueState {
+    pub(crate) fn next_turn(&mut self) -> ActiveDeliveryQueueState {
         self.last_turn += 1;
-        OpenQueueState::Ready { turn: self.last_turn }
+        ActiveDeliveryQueueState::Ready { turn: self.last_turn }
     }
 
     pub(crate) fn has_room_for(&self, subject: &str, queues_max: usize) -> bool {
@@ -210,7 +224,11 @@ impl OpenQueueTable {
     /// Adds a queue. The next edit closes it if it has nothing left.
     pub(crate) fn open(&mut self, subject: &Arc<str>, queue: OpenQueue) {
         self.rows_bytes += ROW_BYTES + subject.len();
-        self.update(subject, QueueSummary::default(), QueueSummary::of(&queue));
+        self.update(
+            subject,
+            DeliveryQueueIndexEntry::default(),
+            DeliveryQueueIndexEntry::of(&queue),
+        );
         let replaced = self.by_subject.insert(Arc::clone(subject), queue);
         assert!(replaced.is_none(), "a subject has one queue");
     }
@@ -218,7 +236,11 @@ impl OpenQueueTable {
     pub(crate) fn close(&mut self, subject: &Arc<str>) {
         if let Some(queue) = self.by_subject.remove(subject) {
             self.rows_bytes -= ROW_BYTES + subject.len();
-            self.update(subject, QueueSummary::of(&queue), QueueSummary::default());
+            self.update(
+                subject,
+                DeliveryQueueIndexEntry::of(&queue),
+                DeliveryQueueIndexEntry::default(),
+            );
         }
     }
 
@@ -229,10 +251,10 @@ impl OpenQueueTable {
         change: impl FnOnce(&mut OpenQueue) -> T,
     ) -> Option<T> {
         let queue = self.by_subject.get_mut(subject)?;
-        let before = QueueSummary::of(queue);
+        let before = DeliveryQueueIndexEntry::of(queue);
         let result = change(queue);
         assert!(queue.next - 1 <= queue.read_through, "what is done was read");
-        let after = QueueSummary::of(queue);
+        let after = DeliveryQueueIndexEntry::of(queue);
         let is_finished = queue.is_finished();
         self.update(subject, before, after);
         if is_finished {
@@ -241,7 +263,12 @@ impl OpenQueueTable {
         Some(result)
     }
 
-    fn update(&mut self, subject: &Arc<str>, before: QueueSummary, after: QueueSummary) {
+    fn update(
+        &mut self,
+        subject: &Arc<str>,
+        before: DeliveryQueueIndexEntry,
+        after: DeliveryQueueIndexEntry,
+    ) {
         self.is_edited = true;
         self.cached_bytes = self.cached_bytes + after.cached_bytes - before.cached_bytes;
         if before.listed != after.listed {

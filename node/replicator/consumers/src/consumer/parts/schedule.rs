@@ -13,13 +13,13 @@ const ACTIVE_FOR: Duration = Duration::from_secs(10);
 
 /// Every event that may give a poll work has to call [`Self::wake`] or [`Self::activate`].
 #[derive(Debug)]
-pub(crate) struct PollSchedule {
+pub(crate) struct ConsumerWakeupSchedule {
     /// `None` if the consumer is not active.
     active_until: Option<MonotonicTime>,
     deadline: MonotonicTime,
 }
 
-impl PollSchedule {
+impl ConsumerWakeupSchedule {
     pub(crate) fn new() -> Self {
         Self {
             active_until: None,

@@ -7,7 +7,7 @@ use raftlog_proto::v1::ConsumerFilter;
 
 use crate::filter;
 use crate::settings::ValidatedConsumerSettings;
-use crate::stored::{PendingDelayReduction, PendingFilterUpdate, StoredConsumer};
+use crate::stored::{PendingDeliveryDelayReduction, PendingFilterUpdate, StoredConsumer};
 use crate::worker_name::WorkerName;
 
 /// A pending filter is always narrower than that of the settings, and a pending delay shorter.
@@ -16,7 +16,7 @@ pub(crate) struct PendingSettingsUpdates {
     /// The latest update, if it lacks entries that the filter still has.
     filter_update: Option<PendingFilterUpdate>,
     /// The latest update or rollback, if it has a shorter delay than the settings.
-    delay_reduction: Option<PendingDelayReduction>,
+    delay_reduction: Option<PendingDeliveryDelayReduction>,
 }
 
 impl PendingSettingsUpdates {
@@ -32,7 +32,7 @@ impl PendingSettingsUpdates {
         self.filter_update.as_ref()
     }
 
-    pub(crate) fn delay_reduction(&self) -> Option<&PendingDelayReduction> {
+    pub(crate) fn delay_reduction(&self) -> Option<&PendingDeliveryDelayReduction> {
         self.delay_reduction.as_ref()
     }
 
@@ -54,7 +54,8 @@ impl PendingSettingsUpdates {
         delay: Duration,
         settings: &ValidatedConsumerSettings,
     ) {
-        self.delay_reduction = (delay < settings.delay).then_some(PendingDelayReduction { worker, delay });
+        self.delay_reduction =
+            (delay < settings.delay).then_some(PendingDeliveryDelayReduction { worker, delay });
     }
 
     /// Ends the filter update if the settings have reached it.

@@ -9,12 +9,12 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::ConsumerContext;
 use crate::api::{ConsumerRejection, require};
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::exclusions::WorkerExclusions;
-use crate::consumer::parts::pending_count::PendingCounter;
+use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
+use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::pulls::WaitingPulls;
-use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::reads::ConsumerReadState;
-use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::{Consumer, delay};
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, milliseconds};
@@ -36,13 +36,17 @@ pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), Consu
 
 pub(crate) fn state_of(queue: &OpenQueue) -> QueueState {
     match queue.state {
-        OpenQueueState::Leased { .. } => QueueState::Leased,
-        OpenQueueState::Parked => QueueState::Parked,
-        OpenQueueState::Waiting { .. } | OpenQueueState::Scheduled { .. } => QueueState::Waiting,
-        OpenQueueState::Ready { .. } | OpenQueueState::Held { .. } if queue.retained_from.is_some() => {
+        ActiveDeliveryQueueState::Leased { .. } => QueueState::Leased,
+        ActiveDeliveryQueueState::Parked => QueueState::Parked,
+        ActiveDeliveryQueueState::Waiting { .. } | ActiveDeliveryQueueState::Scheduled { .. } => {
             QueueState::Waiting
         }
-        OpenQueueState::Ready { .. } | OpenQueueState::Held { .. } => QueueState::Ready,
+        ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Held { .. }
+            if queue.retained_from.is_some() =>
+        {
+            QueueState::Waiting
+        }
+        ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Held { .. } => QueueState::Ready,
     }
 }
 
@@ -52,11 +56,11 @@ pub(crate) struct ConsumerStatusView<'a> {
     settings: &'a ValidatedConsumerSettings,
     backlog: &'a DeliveryBacklog,
     reads: &'a ConsumerReadState,
-    pending: &'a PendingCounter,
+    pending: &'a ConsumerBacklogCounter,
     pulls: &'a WaitingPulls,
-    exclusions: &'a WorkerExclusions,
+    exclusions: &'a WorkerSubjectExclusions,
     updates: &'a PendingSettingsUpdates,
-    schedule: &'a PollSchedule,
+    schedule: &'a ConsumerWakeupSchedule,
 }
 
 impl<'a> ConsumerStatusView<'a> {
@@ -99,7 +103,7 @@ impl<'a> ConsumerStatusView<'a> {
             .queues
             .all()
             .values()
-            .filter(|queue| queue.state == OpenQueueState::Parked);
+            .filter(|queue| queue.state == ActiveDeliveryQueueState::Parked);
         match self.settings.order {
             DeliveryOrder::Subject => {
                 pending.saturating_sub_signed(parked.map(|queue| queue.depth.count).sum())
@@ -112,7 +116,7 @@ impl<'a> ConsumerStatusView<'a> {
     /// Whether a queue that is not parked has failed, has a blocked worker, or waits for a hung worker.
     fn is_failing(&self, subject: &str, queue: &OpenQueue) -> bool {
         let waits_for_worker = !queue.is_leased() && self.exclusions.worker_of(subject).is_some();
-        queue.state != OpenQueueState::Parked
+        queue.state != ActiveDeliveryQueueState::Parked
             && (queue.failures > 0 || !queue.error.is_empty() || waits_for_worker)
     }
 

@@ -8,9 +8,9 @@ use raftlog_planted::plant;
 use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
-use crate::consumer::parts::checkpoints::CheckpointTracker;
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::consumer::parts::erasures::ConsumerErasureState;
-use crate::consumer::parts::queue::{OpenQueue, OpenQueueState, truncated};
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, truncated};
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::settings::ValidatedConsumerSettings;
@@ -28,7 +28,7 @@ pub(crate) struct StoredConsumerView<'a> {
     tokens: &'a LeaseTokenIssuer,
     updates: &'a PendingSettingsUpdates,
     erasures: &'a ConsumerErasureState,
-    checkpoints: &'a CheckpointTracker,
+    checkpoints: &'a ConsumerCheckpointTracker,
 }
 
 impl<'a> StoredConsumerView<'a> {
@@ -66,7 +66,7 @@ impl<'a> StoredConsumerView<'a> {
             let mut row = StoredQueueRow {
                 next: queue.next,
                 time: queue.time,
-                is_parked: queue.state == OpenQueueState::Parked,
+                is_parked: queue.state == ActiveDeliveryQueueState::Parked,
                 attempts: 0,
                 wait: None,
                 error: String::new(),
@@ -131,5 +131,5 @@ impl<'a> StoredConsumerView<'a> {
 
 /// Whether a queue's failure survives a change of leader.
 fn has_stored_failure(queue: &OpenQueue) -> bool {
-    queue.state == OpenQueueState::Parked || queue.long_wait_until.is_some()
+    queue.state == ActiveDeliveryQueueState::Parked || queue.long_wait_until.is_some()
 }

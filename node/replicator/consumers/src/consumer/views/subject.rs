@@ -21,7 +21,7 @@ use crate::worker_name::WorkerName;
 
 /// The next step of a query about a subject.
 #[derive(Debug)]
-pub(crate) enum SubjectProgressStep {
+pub(crate) enum SubjectProgressQueryStep {
     Ended(SubjectProgress),
     NeedsRead(ConsumerReadRequest),
 }
@@ -47,7 +47,7 @@ impl<'a> SubjectProgressView<'a> {
         call: ConsumerCallId,
         subject: &Arc<str>,
         commit: OperationIndex,
-    ) -> SubjectProgressStep {
+    ) -> SubjectProgressQueryStep {
         let own = self
             .backlog
             .queues
@@ -56,14 +56,14 @@ impl<'a> SubjectProgressView<'a> {
         if let Some(queue) =
             own.filter(|queue| queue.is_leased() || queue.has_failed() || queue.retained_from.is_some())
         {
-            return SubjectProgressStep::Ended(progress_of(queue, queue.reported_index()));
+            return SubjectProgressQueryStep::Ended(progress_of(queue, queue.reported_index()));
         }
         let from = self.first_not_done(subject);
         if from > commit {
-            return SubjectProgressStep::Ended(progress(SubjectState::Done, OperationIndex(0)));
+            return SubjectProgressQueryStep::Ended(progress(SubjectState::Done, OperationIndex(0)));
         }
         let selection = SubjectSelection::Subject(Arc::clone(subject));
-        SubjectProgressStep::NeedsRead(self.reads.request(
+        SubjectProgressQueryStep::NeedsRead(self.reads.request(
             ConsumerReadPurpose::Subject(call),
             selection,
             from,
@@ -84,14 +84,14 @@ impl<'a> SubjectProgressView<'a> {
         read: &ConsumerReadRequest,
         found: &ConsumerReadResult,
         context: &ConsumerContext,
-    ) -> Option<SubjectProgressStep> {
+    ) -> Option<SubjectProgressQueryStep> {
         let first_not_done = self.first_not_done(subject);
         let searched = match found {
             ConsumerReadResult::Operations { operations, through } => {
                 // Workers have made progress during the read.
                 if let Some(first) = operations.iter().find(|it| it.index >= first_not_done.0) {
                     let time = UnixMicros(first.time_micros);
-                    return Some(SubjectProgressStep::Ended(self.progress_at(
+                    return Some(SubjectProgressQueryStep::Ended(self.progress_at(
                         subject,
                         OperationIndex(first.index),
                         time,
@@ -102,7 +102,7 @@ impl<'a> SubjectProgressView<'a> {
             }
             ConsumerReadResult::Gone { first } if *first <= first_not_done => *first - 1,
             ConsumerReadResult::Gone { .. } => {
-                return Some(SubjectProgressStep::Ended(SubjectProgress {
+                return Some(SubjectProgressQueryStep::Ended(SubjectProgress {
                     out_of_range: true,
                     ..progress(SubjectState::Behind, read.from)
                 }));
@@ -114,9 +114,9 @@ impl<'a> SubjectProgressView<'a> {
         };
         let from = first_not_done.max(searched + 1);
         Some(if Some(from) > read.to {
-            SubjectProgressStep::Ended(progress(SubjectState::Done, OperationIndex(0)))
+            SubjectProgressQueryStep::Ended(progress(SubjectState::Done, OperationIndex(0)))
         } else {
-            SubjectProgressStep::NeedsRead(ConsumerReadRequest { from, ..read.clone() })
+            SubjectProgressQueryStep::NeedsRead(ConsumerReadRequest { from, ..read.clone() })
         })
     }
 

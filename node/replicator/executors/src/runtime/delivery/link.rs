@@ -5,8 +5,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::effect::ExecutorEvent;
-use crate::runtime::run_tracker::{ExecutionPermit, RevocableOperationRun};
-use crate::scheduler::{SchedulerEvent, SchedulerTakeover};
+use crate::runtime::run_tracker::{ExecutionPermit, RevocableExecutionBatch};
+use crate::scheduler::{DeliverySchedulerEvent, DeliverySchedulerInitialState};
 
 /// Messages that the core has not taken. The executor begins nothing while the queue is full.
 const REPORTS_MAX: usize = 64;
@@ -16,18 +16,18 @@ const REPORTS_MAX: usize = 64;
 pub(crate) enum DeliveryExecutorRequest {
     /// Begin to execute. It precedes the first run that has the same permit.
     TakeOver {
-        takeover: SchedulerTakeover,
+        takeover: DeliverySchedulerInitialState,
         leader_term: Option<Term>,
         permit: ExecutionPermit,
     },
     /// For the scheduler.
-    Event(SchedulerEvent),
+    Event(DeliverySchedulerEvent),
 }
 
 /// The core's end of the channels.
 #[derive(Debug)]
 pub(crate) struct DeliveryExecutorHandle {
-    pub(crate) runs: mpsc::Sender<RevocableOperationRun>,
+    pub(crate) runs: mpsc::Sender<RevocableExecutionBatch>,
     /// Bounded by the commands that the core admits, and by one load.
     pub(crate) requests: mpsc::UnboundedSender<DeliveryExecutorRequest>,
     pub(crate) reports: mpsc::Receiver<ExecutorEvent>,
@@ -38,7 +38,7 @@ pub(crate) struct DeliveryExecutorHandle {
 /// The task's end of the channels.
 #[derive(Debug)]
 pub(super) struct DeliveryExecutorChannels {
-    pub(super) runs: mpsc::Receiver<RevocableOperationRun>,
+    pub(super) runs: mpsc::Receiver<RevocableExecutionBatch>,
     pub(super) requests: mpsc::UnboundedReceiver<DeliveryExecutorRequest>,
     pub(super) reports: mpsc::Sender<ExecutorEvent>,
     pub(super) ended: CancellationToken,

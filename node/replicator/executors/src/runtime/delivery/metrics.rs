@@ -4,7 +4,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use crate::scheduler::SchedulerStatus;
+use crate::scheduler::DeliverySchedulerStatus;
 
 raftlog_metrics::declare! {
     pub(crate) struct DeliveryExecutorMetrics {
@@ -34,7 +34,7 @@ raftlog_metrics::declare! {
 }
 
 impl DeliveryExecutorMetrics {
-    pub(super) fn update(&self, status: &SchedulerStatus<'_>) {
+    pub(super) fn update(&self, status: &DeliverySchedulerStatus<'_>) {
         self.running
             .set(i64::try_from(status.running).unwrap_or(i64::MAX));
         self.stopped.set(status.is_stopped.into());

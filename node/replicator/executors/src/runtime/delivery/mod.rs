@@ -25,13 +25,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use super::config::DeliveryExecutorConfig;
-use super::link::ExecutorTaskLink;
+use super::link::ExecutorTaskContext;
 use super::query::{PendingExecutorQuery, rejection};
-use super::run_tracker::{ExecutionPermit, RevocableOperationRun};
+use super::run_tracker::{ExecutionPermit, RevocableExecutionBatch};
 use crate::effect::ExecutorEvent;
 use crate::scheduler::{
-    AttemptId, BatchLimit, DeliveryScheduler, ExecutorCommandRejection, OnFailure, OperationFailure,
-    SchedulerEffect, SchedulerEvent, SchedulerReport, SchedulerTakeover,
+    DeliveryAttemptId, DeliveryBatchByteLimit, DeliveryProgressReport, DeliveryScheduler,
+    DeliverySchedulerEffect, DeliverySchedulerEvent, DeliverySchedulerInitialState, ExecutorCommandRejection,
+    OnFailure, OperationDeliveryFailure,
 };
 use attempt::ExecutionAttempt;
 
@@ -93,7 +94,7 @@ impl DeliveryExecutorSetup {
 /// Starts the task.
 pub(super) fn start(
     endpoint: impl DeliveryEndpoint,
-    link: ExecutorTaskLink,
+    link: ExecutorTaskContext,
     setup: DeliveryExecutorSetup,
 ) -> DeliveryExecutorHandle {
     let (executor, calling) = DeliveryExecutor::new(endpoint, link, setup);
@@ -109,7 +110,7 @@ pub(super) struct DeliveryExecutor<E> {
     tasks: JoinSet<DeliveryTaskResult<E>>,
     /// Absent while this replicator does not execute.
     epoch: Option<DeliveryExecutorEpoch>,
-    link: ExecutorTaskLink,
+    link: ExecutorTaskContext,
     driver: DeliveryExecutorChannels,
     reporter: SchedulerStatusReporter,
     setup: DeliveryExecutorSetup,
@@ -117,7 +118,7 @@ pub(super) struct DeliveryExecutor<E> {
     started: Instant,
 }
 
-/// A period in which this replicator executes without interruption, as in [`ParkingCore`](crate::ParkingCore).
+/// A period in which this replicator executes without interruption, as in [`ParkedOperationsCore`](crate::ParkedOperationsCore).
 struct DeliveryExecutorEpoch {
     scheduler: DeliveryScheduler,
     leader_term: Option<Term>,
@@ -129,14 +130,14 @@ struct DeliveryExecutorEpoch {
 /// The result of a task.
 enum DeliveryTaskResult<E> {
     /// An attempt that was aborted has no response.
-    Attempt(AttemptId, E, Option<DeliveryAttemptOutcomes>),
+    Attempt(DeliveryAttemptId, E, Option<DeliveryAttemptOutcomes>),
     LookAhead(Vec<LogOperation>),
 }
 
 impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
     pub(super) fn new(
         endpoint: E,
-        link: ExecutorTaskLink,
+        link: ExecutorTaskContext,
         setup: DeliveryExecutorSetup,
     ) -> (Self, DeliveryExecutorHandle) {
         let (calling, driver) = link::channels(setup.runs_max);
@@ -178,7 +179,7 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
         loop {
             if stop.is_cancelled() {
                 grace_ends.get_or_insert_with(|| Instant::now() + STOP_GRACE);
-                self.handle(SchedulerEvent::Stop);
+                self.handle(DeliverySchedulerEvent::Stop);
             }
             let wake_at = self.apply_effects().await;
             if grace_ends.is_some_and(|end| self.tasks.is_empty() || end <= Instant::now()) {
@@ -219,7 +220,7 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
         MonotonicTime::default() + self.started.elapsed()
     }
 
-    fn handle(&mut self, event: SchedulerEvent) {
+    fn handle(&mut self, event: DeliverySchedulerEvent) {
         let now = self.now();
         if let Some(epoch) = &mut self.epoch {
             epoch.scheduler.handle(now, event);
@@ -233,11 +234,13 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
                 leader_term,
                 permit,
             } => self.begin_epoch(takeover, leader_term, permit).await,
-            DeliveryExecutorRequest::Event(SchedulerEvent::Command(id, _)) if self.epoch.is_none() => {
+            DeliveryExecutorRequest::Event(DeliverySchedulerEvent::Command(id, _))
+                if self.epoch.is_none() =>
+            {
                 let responses = vec![(id, Err(ExecutorCommandRejection::NotExecuting))];
-                let report = SchedulerReport {
+                let report = DeliveryProgressReport {
                     responses,
-                    ..SchedulerReport::default()
+                    ..DeliveryProgressReport::default()
                 };
                 self.send(ExecutorEvent::Report(report)).await;
             }
@@ -245,7 +248,7 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
         }
     }
 
-    async fn handle_run(&mut self, run: RevocableOperationRun) {
+    async fn handle_run(&mut self, run: RevocableExecutionBatch) {
         // Requests that were sent before the run may have arrived since the last poll.
         while let Ok(order) = self.driver.requests.try_recv() {
             self.handle_request(order).await;
@@ -256,11 +259,15 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
         match &mut self.epoch {
             Some(epoch) => epoch.leader_term = run.leader_term,
             None => {
-                self.begin_epoch(SchedulerTakeover::default(), run.leader_term, run.permit)
-                    .await;
+                self.begin_epoch(
+                    DeliverySchedulerInitialState::default(),
+                    run.leader_term,
+                    run.permit,
+                )
+                .await;
             }
         }
-        self.handle(SchedulerEvent::Committed(run.operations));
+        self.handle(DeliverySchedulerEvent::Committed(run.operations));
     }
 
     fn handle_finished(&mut self, finished: Result<DeliveryTaskResult<E>, JoinError>) {
@@ -269,25 +276,27 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
                 self.idle.push(endpoint);
                 if let Some(response) = response {
                     let random = rand::random();
-                    self.handle(SchedulerEvent::AttemptFinished {
+                    self.handle(DeliverySchedulerEvent::AttemptFinished {
                         id,
                         outcomes: response,
                         random,
                     });
                 }
             }
-            DeliveryTaskResult::LookAhead(operations) => self.handle(SchedulerEvent::LookedAhead(operations)),
+            DeliveryTaskResult::LookAhead(operations) => {
+                self.handle(DeliverySchedulerEvent::LookedAhead(operations))
+            }
         }
     }
 
     async fn begin_epoch(
         &mut self,
-        takeover: SchedulerTakeover,
+        takeover: DeliverySchedulerInitialState,
         leader_term: Option<Term>,
         permit: ExecutionPermit,
     ) {
         self.end_attempts().await;
-        let batch_limit = BatchLimit {
+        let batch_limit = DeliveryBatchByteLimit {
             bytes: batch_bytes,
             bytes_max: BATCH_BYTES_MAX,
         };
@@ -336,10 +345,10 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
             // A load may ask for an operation that only this report parks.
             let (loads, effects): (Vec<_>, Vec<_>) = effects
                 .into_iter()
-                .partition(|effect| matches!(effect, SchedulerEffect::Load(_)));
+                .partition(|effect| matches!(effect, DeliverySchedulerEffect::Load(_)));
             let mut has_recorded = false;
             for effect in effects {
-                has_recorded |= matches!(effect, SchedulerEffect::RecordDeadLetter { .. });
+                has_recorded |= matches!(effect, DeliverySchedulerEffect::RecordDeadLetter { .. });
                 self.apply_effect(effect).await;
             }
             // The status changes first, so that anybody who sees the progress also sees that a failure is over.
@@ -358,34 +367,34 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
         }
     }
 
-    async fn apply_effect(&mut self, effect: SchedulerEffect) {
+    async fn apply_effect(&mut self, effect: DeliverySchedulerEffect) {
         match effect {
-            SchedulerEffect::Attempt {
+            DeliverySchedulerEffect::Attempt {
                 id,
                 operations,
                 number,
             } => self.begin_attempt(id, operations, number),
-            SchedulerEffect::Load(indexes) => self.send(ExecutorEvent::LoadParked(indexes)).await,
-            SchedulerEffect::LookAhead(from) => {
+            DeliverySchedulerEffect::Load(indexes) => self.send(ExecutorEvent::LoadParked(indexes)).await,
+            DeliverySchedulerEffect::LookAhead(from) => {
                 let source = Arc::clone(&self.link.host.source);
                 self.tasks.spawn(async move {
                     let read = source.read(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES).await;
                     DeliveryTaskResult::LookAhead(read.and_then(Result::ok).unwrap_or_default())
                 });
             }
-            SchedulerEffect::RecordDeadLetter { operation, failure } => {
+            DeliverySchedulerEffect::RecordDeadLetter { operation, failure } => {
                 let index = operation.index;
                 let result = self.record(operation, failure).await;
-                self.handle(SchedulerEvent::DeadLetterRecorded { index, result });
+                self.handle(DeliverySchedulerEvent::DeadLetterRecorded { index, result });
             }
-            SchedulerEffect::Notice(notice) => {
+            DeliverySchedulerEffect::Notice(notice) => {
                 let leader_term = self.epoch.as_ref().and_then(|epoch| epoch.leader_term);
                 self.reporter.note(&notice, leader_term);
             }
         }
     }
 
-    fn begin_attempt(&mut self, id: AttemptId, operations: Vec<LogOperation>, number: u64) {
+    fn begin_attempt(&mut self, id: DeliveryAttemptId, operations: Vec<LogOperation>, number: u64) {
         let epoch = self.epoch.as_ref().expect("only an epoch has effects");
         let attempt = ExecutionAttempt {
             node: self.link.node,
@@ -413,7 +422,11 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
     }
 
     /// Records a dead letter.
-    async fn record(&mut self, operation: LogOperation, failure: OperationFailure) -> anyhow::Result<()> {
+    async fn record(
+        &mut self,
+        operation: LogOperation,
+        failure: OperationDeliveryFailure,
+    ) -> anyhow::Result<()> {
         let letters = self.setup.dead_letters.take();
         let directory = self.setup.directory.clone();
         let bytes_max = self.setup.config.dead_letters_bytes_max;

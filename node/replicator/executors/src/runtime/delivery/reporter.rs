@@ -11,8 +11,8 @@ use tracing::{error, info, warn};
 
 use super::metrics::DeliveryExecutorMetrics;
 use crate::scheduler::{
-    self, OnFailure, OperationFailure, SchedulerNotice, SchedulerParkingChange, SchedulerReport,
-    SchedulerStatus,
+    self, DeliveryProgressReport, DeliverySchedulerNotice, DeliverySchedulerStatus, OnFailure,
+    OperationDeliveryFailure, SchedulerParkingChange,
 };
 
 /// The minimum time between updates of the number of completed operations, and between log lines that may be as frequent as attempts.
@@ -58,7 +58,7 @@ impl SchedulerStatusReporter {
     pub(super) fn new(
         node: NodeNumber,
         endpoint: String,
-        config: &scheduler::SchedulerConfig,
+        config: &scheduler::DeliverySchedulerConfig,
         status: watch::Sender<ExecutorStatus>,
         metrics: DeliveryExecutorMetrics,
     ) -> Self {
@@ -82,7 +82,7 @@ impl SchedulerStatusReporter {
         (self.completed > 0).then_some(self.counts.next)
     }
 
-    pub(super) fn show(&mut self, now: SchedulerStatus<'_>, report: Option<&SchedulerReport>) {
+    pub(super) fn show(&mut self, now: DeliverySchedulerStatus<'_>, report: Option<&DeliveryProgressReport>) {
         let changes = report.map_or(&[][..], |report| &report.changes);
         let count = |is_counted: fn(&&SchedulerParkingChange) -> bool| {
             changes.iter().filter(is_counted).count() as u64
@@ -106,7 +106,7 @@ impl SchedulerStatusReporter {
         }
     }
 
-    fn show_failure(&mut self, now: &SchedulerStatus<'_>, has_executed: bool) {
+    fn show_failure(&mut self, now: &DeliverySchedulerStatus<'_>, has_executed: bool) {
         let failure = now.failure.map(|failure| {
             let kind = if failure.failed.kind.has_response() {
                 ExecutorFailureKind::Failed
@@ -169,7 +169,7 @@ impl SchedulerStatusReporter {
 
     /// This replicator no longer executes.
     pub(super) fn clear(&mut self) {
-        self.metrics.update(&SchedulerStatus::default());
+        self.metrics.update(&DeliverySchedulerStatus::default());
         let completed = std::mem::take(&mut self.completed);
         self.status.send_modify(|status| {
             status.connected = true;
@@ -180,21 +180,21 @@ impl SchedulerStatusReporter {
         });
     }
 
-    pub(super) fn note(&mut self, notice: &SchedulerNotice, leader_term: Option<Term>) {
+    pub(super) fn note(&mut self, notice: &DeliverySchedulerNotice, leader_term: Option<Term>) {
         let node = self.node;
         let endpoint = &self.endpoint;
         let failure = match notice {
-            SchedulerNotice::Halved => {
+            DeliverySchedulerNotice::Halved => {
                 self.metrics.halved.inc();
                 return;
             }
-            SchedulerNotice::Fails(_) if !self.is_serial && !self.failures.allows() => return,
-            SchedulerNotice::Fails(failure)
-            | SchedulerNotice::Stopped(failure)
-            | SchedulerNotice::Skipped(failure)
-            | SchedulerNotice::Parks(failure) => failure,
+            DeliverySchedulerNotice::Fails(_) if !self.is_serial && !self.failures.allows() => return,
+            DeliverySchedulerNotice::Fails(failure)
+            | DeliverySchedulerNotice::Stopped(failure)
+            | DeliverySchedulerNotice::Skipped(failure)
+            | DeliverySchedulerNotice::Parks(failure) => failure,
         };
-        let OperationFailure {
+        let OperationDeliveryFailure {
             index,
             term,
             attempts,
@@ -202,15 +202,15 @@ impl SchedulerStatusReporter {
         } = failure;
         let why = &failed.why;
         match notice {
-            SchedulerNotice::Halved => {}
-            SchedulerNotice::Fails(_) => warn!(
+            DeliverySchedulerNotice::Halved => {}
+            DeliverySchedulerNotice::Fails(_) => warn!(
                 index = index.0,
                 term = term.0,
                 attempts,
                 error = why,
                 "Node {node}: {endpoint} fails at operation {index}: {why}"
             ),
-            SchedulerNotice::Stopped(_) => {
+            DeliverySchedulerNotice::Stopped(_) => {
                 let until = if leader_term.is_some() {
                     "transfer leadership, or start this replicator again"
                 } else {
@@ -225,7 +225,7 @@ impl SchedulerStatusReporter {
                     "Node {node}: nothing more is executed: {endpoint} fails at operation {index}, attempt {attempts}: {why}; correct the cause, and {until}"
                 );
             }
-            SchedulerNotice::Skipped(_) => {
+            DeliverySchedulerNotice::Skipped(_) => {
                 warn!(
                     index = index.0,
                     term = term.0,
@@ -242,7 +242,7 @@ impl SchedulerStatusReporter {
                     status.skipped_operations = status.skipped_operations.saturating_add(1);
                 });
             }
-            SchedulerNotice::Parks(_) => warn!(
+            DeliverySchedulerNotice::Parks(_) => warn!(
                 index = index.0,
                 term = term.0,
                 attempts,

@@ -1,13 +1,13 @@
 //! The order of the executor's messages to the driver.
 
 use raftlog_delivery::{DeliveryCall, DeliveryFailure};
-use raftlog_history::FetchError;
+use raftlog_history::OperationFetchError;
 use raftlog_proto::v1::ExecutorStatus;
 use tokio::sync::watch;
 
 use super::*;
-use crate::runtime::link::{ExecutorHost, ExecutorLogSource};
-use crate::runtime::run_tracker::ExecutorRunTracker;
+use crate::runtime::link::{ExecutorLogSource, ExecutorProcessResources};
+use crate::runtime::run_tracker::ExecutionPermitTracker;
 use crate::scheduler::{
     self, ExecutorAdminCommand, ExecutorCommandId, ExecutorRetryPolicy, ParkedOperationSelection,
     SchedulerParkingChange,
@@ -24,7 +24,7 @@ impl ExecutorLogSource for MockEmptyLogSource {
         _: OperationIndex,
         _: OperationIndex,
         _: usize,
-    ) -> Option<Result<Vec<LogOperation>, FetchError>> {
+    ) -> Option<Result<Vec<LogOperation>, OperationFetchError>> {
         None
     }
 }
@@ -49,12 +49,12 @@ impl DeliveryEndpoint for MockRejectingEndpoint {
 
 #[tokio::test]
 async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
-    let host = ExecutorHost {
+    let host = ExecutorProcessResources {
         source: Arc::new(MockEmptyLogSource),
         cluster: watch::channel(None).1,
         stopping: CancellationToken::new(),
     };
-    let link = ExecutorTaskLink {
+    let link = ExecutorTaskContext {
         node: 1,
         host,
         queries: mpsc::channel(1).1,
@@ -62,7 +62,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     };
     let config = DeliveryExecutorConfig {
         attempt_timeout: Duration::from_mins(1),
-        schedule: scheduler::SchedulerConfig::new(ExecutorRetryPolicy {
+        schedule: scheduler::DeliverySchedulerConfig::new(ExecutorRetryPolicy {
             wait_first: Duration::ZERO,
             wait_longest: Duration::ZERO,
             attempts_max: None,
@@ -72,11 +72,11 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     };
     let setup = DeliveryExecutorSetup::new(1, config, 1, Path::new(""), &mut Registry::default());
     let (mut executor, mut calling) = DeliveryExecutor::new(MockRejectingEndpoint, link, setup);
-    let permit = ExecutorRunTracker::default().permit().unwrap();
+    let permit = ExecutionPermitTracker::default().permit().unwrap();
     executor
-        .begin_epoch(SchedulerTakeover::default(), None, permit)
+        .begin_epoch(DeliverySchedulerInitialState::default(), None, permit)
         .await;
-    executor.handle(SchedulerEvent::Committed(vec![LogOperation {
+    executor.handle(DeliverySchedulerEvent::Committed(vec![LogOperation {
         index: OperationIndex(1),
         term: Term(1),
         running_hash: 0,
@@ -85,19 +85,19 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         is_erased: false,
     }]));
     let scheduler = &mut executor.epoch.as_mut().unwrap().scheduler;
-    let Some(SchedulerEffect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {
+    let Some(DeliverySchedulerEffect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {
         panic!("the operation is attempted");
     };
     let outcomes = DeliveryAttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));
     let random = 1.0;
-    executor.handle(SchedulerEvent::AttemptFinished { id, outcomes, random });
+    executor.handle(DeliverySchedulerEvent::AttemptFinished { id, outcomes, random });
     // It gets room and is released at once.
-    executor.handle(SchedulerEvent::MayPark(true));
-    executor.handle(SchedulerEvent::Command(
+    executor.handle(DeliverySchedulerEvent::MayPark(true));
+    executor.handle(DeliverySchedulerEvent::Command(
         ExecutorCommandId(1),
         ExecutorAdminCommand::Retry(ParkedOperationSelection::All),
     ));
-    executor.handle(SchedulerEvent::Confirmed(ExecutorCommandId(1)));
+    executor.handle(DeliverySchedulerEvent::Confirmed(ExecutorCommandId(1)));
     executor.apply_effects().await;
     let Ok(ExecutorEvent::Report(report)) = calling.reports.try_recv() else {
         panic!("the report is first");

@@ -21,22 +21,22 @@ use tokio_util::sync::CancellationToken;
 use super::delivery::{DeliveryExecutorHandle, DeliveryExecutorRequest};
 use super::outcomes::ExecutionOutcomeTracker;
 use super::query::{PendingExecutorQuery, rejection};
-use super::result_hashes::ResultHashCache;
+use super::result_hashes::ApplyResultHashCache;
 use super::results::ExecutionResultCache;
-use super::run_tracker::{ExecutorRunTracker, RevocableOperationRun};
-use super::spans::ExecutionSpans;
+use super::run_tracker::{ExecutionPermitTracker, RevocableExecutionBatch};
+use super::spans::ExecutionTracingSpans;
 use super::state_machine::{
     SnapshotSpoolFile, StateMachineTaskEvent, StateMachineTaskHandle, StateMachineTaskRequest,
     StateMachineWork,
 };
 use crate::config::ExecutionConfig;
 use crate::effect::{ExecutorCommandError, ExecutorEvent, ExecutorRequest};
-use crate::parking::{ParkedCounts, ParkingCore, ParkingObstacle};
-use crate::scheduler::{ExecutorAdminCommand, ExecutorCommandId, SchedulerEvent};
+use crate::parking::{OperationParkingBlockedReason, ParkedOperationCounts, ParkedOperationsCore};
+use crate::scheduler::{DeliverySchedulerEvent, ExecutorAdminCommand, ExecutorCommandId};
 
 pub use start::ExecutorSetup;
 
-/// The core that owns [`ExecutionCore`](crate::ExecutionCore) and [`ParkingCore`].
+/// The core that owns [`ExecutionCore`](crate::ExecutionCore) and [`ParkedOperationsCore`].
 pub trait ExecutionCoreAccess {
     /// Handles an event of the executor.
     fn report(&mut self, event: ExecutorEvent);
@@ -45,7 +45,7 @@ pub trait ExecutionCoreAccess {
     /// See [`ExecutionCore::take_counted`](crate::ExecutionCore::take_counted).
     fn take_counted(&mut self) -> Option<Range<OperationIndex>>;
     /// The operations that the executor has passed without executing them.
-    fn parking(&self) -> &ParkingCore;
+    fn parking(&self) -> &ParkedOperationsCore;
     /// Absent until the replicator has met a node.
     fn cluster(&self) -> Option<ClusterId>;
 }
@@ -64,7 +64,7 @@ raftlog_metrics::declare! {
 /// The channels to and from the task.
 enum ExecutorTaskHandle {
     Log {
-        runs: mpsc::Sender<RevocableOperationRun>,
+        runs: mpsc::Sender<RevocableExecutionBatch>,
         /// The last executed operation whose effects outlive a kill of this process.
         executed: watch::Receiver<OperationIndex>,
     },
@@ -101,8 +101,8 @@ impl ExecutorTaskHandle {
 pub struct ExecutorRuntime {
     config: ExecutionConfig,
     task: ExecutorTaskHandle,
-    run_tracker: ExecutorRunTracker,
-    spans: ExecutionSpans,
+    run_tracker: ExecutionPermitTracker,
+    spans: ExecutionTracingSpans,
     /// A query that does not fit is rejected.
     queries: mpsc::Sender<PendingExecutorQuery>,
     status: watch::Receiver<ExecutorStatus>,
@@ -114,7 +114,7 @@ pub struct ExecutorRuntime {
     done: Vec<OperationIndex>,
     outcomes: ExecutionOutcomeTracker,
     /// Filled by the executor `state-machine` only.
-    hashes: ResultHashCache,
+    hashes: ApplyResultHashCache,
     /// The last copy of the state machine's state.
     spool: Option<SnapshotSpoolFile>,
     /// Cancelled when the task has stopped for a shutdown: operations that it has not executed may be taken back.
@@ -123,7 +123,7 @@ pub struct ExecutorRuntime {
     commands: BTreeMap<ExecutorCommandId, oneshot::Sender<Result<u64, ExecutorCommandError>>>,
     last_command: u64,
     /// The state of parking at the last call of [`ExecutorRuntime::has_new_status`].
-    parking: (ParkedCounts, Option<ParkingObstacle>),
+    parking: (ParkedOperationCounts, Option<OperationParkingBlockedReason>),
     /// The revision of the parked set that the outcomes agree with.
     parking_revision: u64,
     metrics: ExecutorMetrics,
@@ -262,9 +262,11 @@ impl ExecutorRuntime {
                     permit,
                 });
             }
-            ExecutorRequest::MayPark(may_park) => self.schedule(SchedulerEvent::MayPark(may_park)),
-            ExecutorRequest::Loaded(operations) => self.schedule(SchedulerEvent::Loaded(operations)),
-            ExecutorRequest::Command { id, command } => self.schedule(SchedulerEvent::Command(id, command)),
+            ExecutorRequest::MayPark(may_park) => self.schedule(DeliverySchedulerEvent::MayPark(may_park)),
+            ExecutorRequest::Loaded(operations) => self.schedule(DeliverySchedulerEvent::Loaded(operations)),
+            ExecutorRequest::Command { id, command } => {
+                self.schedule(DeliverySchedulerEvent::Command(id, command))
+            }
             ExecutorRequest::Decided(decided) => {
                 for (index, cause) in decided {
                     self.note_cause(index, cause, core);
@@ -272,7 +274,7 @@ impl ExecutorRuntime {
             }
             ExecutorRequest::CommandResult(id, result) => {
                 if result.is_ok() {
-                    self.schedule(SchedulerEvent::Confirmed(id));
+                    self.schedule(DeliverySchedulerEvent::Confirmed(id));
                 }
                 if let Some(response) = self.commands.remove(&id) {
                     // The caller may have disconnected.
@@ -300,7 +302,7 @@ impl ExecutorRuntime {
         Ok(())
     }
 
-    fn execute(&mut self, run: crate::effect::OperationRun) -> anyhow::Result<()> {
+    fn execute(&mut self, run: crate::effect::ExecutorOperationBatch) -> anyhow::Result<()> {
         self.spans.begin(&run.operations);
         let run = self
             .run_tracker
@@ -316,7 +318,7 @@ impl ExecutorRuntime {
         }
     }
 
-    fn schedule(&self, event: SchedulerEvent) {
+    fn schedule(&self, event: DeliverySchedulerEvent) {
         self.send_to_delivery(DeliveryExecutorRequest::Event(event));
     }
 
@@ -385,7 +387,7 @@ impl ExecutorRuntime {
     }
 
     /// The hashes of a state machine's results.
-    pub fn hashes(&self) -> ResultHashCache {
+    pub fn hashes(&self) -> ApplyResultHashCache {
         self.hashes.clone()
     }
 }

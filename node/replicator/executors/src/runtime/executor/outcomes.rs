@@ -8,12 +8,16 @@ use raftlog_replicate_log::{NotExecutedReason, OperationResult};
 
 use super::{ExecutionCoreAccess, ExecutorRuntime};
 use crate::effect::ExecutorEvent;
-use crate::parking::{ParkingCore, ParkingObstacle};
-use crate::runtime::results::AwaitedResults;
-use crate::scheduler::{SchedulerParkingChange, SchedulerReport, SchedulerTakeover};
+use crate::parking::{OperationParkingBlockedReason, ParkedOperationsCore};
+use crate::runtime::results::AwaitedExecutionResults;
+use crate::scheduler::{DeliveryProgressReport, DeliverySchedulerInitialState, SchedulerParkingChange};
 
 impl ExecutorRuntime {
-    pub(super) fn take_report(&mut self, mut report: SchedulerReport, core: &mut impl ExecutionCoreAccess) {
+    pub(super) fn take_report(
+        &mut self,
+        mut report: DeliveryProgressReport,
+        core: &mut impl ExecutionCoreAccess,
+    ) {
         let results = std::mem::take(&mut report.results);
         let executed = report.executed;
         self.done.extend(results.iter().map(|(index, _)| *index));
@@ -28,7 +32,11 @@ impl ExecutorRuntime {
     }
 
     /// Records the outcomes of the operations after the executed index that the executor takes over, and therefore will not execute.
-    pub(super) fn note_takeover(&mut self, takeover: &SchedulerTakeover, core: &impl ExecutionCoreAccess) {
+    pub(super) fn note_takeover(
+        &mut self,
+        takeover: &DeliverySchedulerInitialState,
+        core: &impl ExecutionCoreAccess,
+    ) {
         let parked = takeover.parked.iter().map(|entry| entry.index);
         let passed = parked.chain(takeover.settled.iter().copied());
         for index in passed.filter(|index| *index > core.executed()) {
@@ -119,10 +127,10 @@ impl ExecutorRuntime {
             full: blocker.is_none() && status.parking.as_ref().is_some_and(|parking| parking.full),
             unavailable: blocker
                 .as_ref()
-                .map(ParkingObstacle::to_string)
+                .map(OperationParkingBlockedReason::to_string)
                 .unwrap_or_default(),
         });
-        if let Some(blocker @ ParkingObstacle::FlagMissing) = blocker {
+        if let Some(blocker @ OperationParkingBlockedReason::FlagMissing) = blocker {
             // The status shows this as a failure, so that leadership moves to a member that can execute.
             status.failure = Some(ExecutorFailure {
                 kind: ExecutorFailureKind::Failed.into(),
@@ -136,7 +144,7 @@ impl ExecutorRuntime {
     /// The messages with the results that each node waits for, as far as the operations are done.
     pub fn responses<'a, Node>(
         &mut self,
-        nodes: impl Iterator<Item = (Node, &'a mut AwaitedResults)>,
+        nodes: impl Iterator<Item = (Node, &'a mut AwaitedExecutionResults)>,
         core: &impl ExecutionCoreAccess,
     ) -> Vec<(Node, Vec<OperationResult>)>
     where
@@ -195,7 +203,7 @@ impl ExecutorRuntime {
 }
 
 /// Whether the outcome in a result is about to be decided or corrected.
-fn is_premature(result: &OperationResult, parking: &ParkingCore) -> bool {
+fn is_premature(result: &OperationResult, parking: &ParkedOperationsCore) -> bool {
     let is_open = matches!(
         result.not_executed,
         Some(NotExecutedReason::Unknown | NotExecutedReason::Parked)

@@ -16,14 +16,14 @@ use crate::config::ExecutionConfig;
 use crate::runtime::config::ExecutorConfig;
 use crate::runtime::delivery::{self, DeliveryExecutorSetup, has_dead_letters};
 use crate::runtime::flags::ExecMode;
-use crate::runtime::link::{ExecutorHost, ExecutorTaskLink};
-use crate::runtime::log::LogExecutor;
+use crate::runtime::link::{ExecutorProcessResources, ExecutorTaskContext};
+use crate::runtime::log::StdoutExecutor;
 use crate::runtime::log_query;
 use crate::runtime::outcomes::ExecutionOutcomeTracker;
-use crate::runtime::result_hashes::ResultHashCache;
+use crate::runtime::result_hashes::ApplyResultHashCache;
 use crate::runtime::results::ExecutionResultCache;
-use crate::runtime::run_tracker::ExecutorRunTracker;
-use crate::runtime::spans::ExecutionSpans;
+use crate::runtime::run_tracker::ExecutionPermitTracker;
+use crate::runtime::spans::ExecutionTracingSpans;
 use crate::runtime::state_machine::StateMachineExecutor;
 
 /// The settings and the surroundings with which an executor starts.
@@ -39,7 +39,7 @@ pub struct ExecutorSetup<'a> {
     /// The log begins after this operation.
     pub compacted: OperationIndex,
     /// The process around it.
-    pub host: ExecutorHost,
+    pub host: ExecutorProcessResources,
 }
 
 impl ExecutorRuntime {
@@ -64,7 +64,7 @@ impl ExecutorRuntime {
             || core.parking().counts().has_unexecuted
             || (!kind.has_state() && has_dead_letters(data_dir));
         let results = ExecutionResultCache::default();
-        let hashes = ResultHashCache::default();
+        let hashes = ApplyResultHashCache::default();
         let metrics = ExecutorMetrics::default();
         metrics.register(registry);
         results.register(registry);
@@ -76,7 +76,7 @@ impl ExecutorRuntime {
             on_leader: config.is_on_leader(),
             ..ExecutorStatus::default()
         });
-        let link = ExecutorTaskLink {
+        let link = ExecutorTaskContext {
             node,
             host,
             queries: query_queue,
@@ -89,7 +89,7 @@ impl ExecutorRuntime {
             ExecutorConfig::Log => {
                 let (runs, queue) = mpsc::channel(runs_max);
                 let (printed, executed) = watch::channel(core.executed());
-                let executor = LogExecutor {
+                let executor = StdoutExecutor {
                     node,
                     format: logging.format(),
                     lines: logging.lines().clone(),
@@ -149,8 +149,8 @@ impl ExecutorRuntime {
                 | ExecutorTaskHandle::Machine(_) => None,
             },
             task,
-            run_tracker: ExecutorRunTracker::default(),
-            spans: ExecutionSpans::new(kind),
+            run_tracker: ExecutionPermitTracker::default(),
+            spans: ExecutionTracingSpans::new(kind),
             queries,
             status,
             has_status_changed: false,

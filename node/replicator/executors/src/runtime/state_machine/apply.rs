@@ -25,15 +25,15 @@ use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use tracing::warn;
 
-use super::copy::{SnapshotCopyEvent, SnapshotCopyJob};
+use super::copy::{SnapshotCaptureEvent, SnapshotCaptureState};
 use super::{
     CONNECT_MAX, StateMachineExecutor, StateMachineFailure, StateMachineTaskEvent, StateMachineTaskMode,
     StateMachineTaskRequest, StateMachineWork, connect, first_line, outputs, reject_query,
 };
 use crate::effect::ExecutorEvent;
 use crate::runtime::query::{PendingExecutorQuery, rejection};
-use crate::runtime::result_hashes::AttachedMachineState;
-use crate::runtime::run_tracker::RevocableOperationRun;
+use crate::runtime::result_hashes::StateMachineHandshakeInfo;
+use crate::runtime::run_tracker::RevocableExecutionBatch;
 
 /// The highest version of the service `StateMachineExecutor`.
 const PROTOCOL_VERSION: u32 = outputs::VERSION;
@@ -60,7 +60,7 @@ struct ApplyStream {
     /// The last operation that was sent or is in `queue`.
     queued: OperationIndex,
     applied: OperationIndex,
-    copying: SnapshotCopyJob,
+    copying: SnapshotCaptureState,
     /// The call of `StateMachineOutputBatch`, which ends with the stream.
     fetching: JoinSet<Result<StateMachineOutputBatch, String>>,
     /// Why the state machine must not get the operation after `queued`. The stream ends once the earlier operations are applied.
@@ -73,7 +73,7 @@ struct ApplyStream {
 enum ApplyStreamEvent {
     Response(Result<Option<ApplyResponse>, Status>),
     Work(StateMachineWork),
-    Copied(SnapshotCopyEvent),
+    Copied(SnapshotCaptureEvent),
     Fetched(Result<StateMachineOutputBatch, String>),
     Request(Option<StateMachineTaskRequest>),
     Query(PendingExecutorQuery),
@@ -100,7 +100,7 @@ impl StateMachineExecutor {
             None => return StateMachineTaskMode::Stop,
         };
         let position = opened.position;
-        self.hashes.attach(AttachedMachineState {
+        self.hashes.attach(StateMachineHandshakeInfo {
             cluster,
             applied: OperationIndex(position.applied_index),
             is_foreign: position.applied_index > self.last_sent.0,
@@ -133,7 +133,7 @@ impl StateMachineExecutor {
             queue: VecDeque::new(),
             queued: OperationIndex(position.applied_index),
             applied: OperationIndex(position.applied_index),
-            copying: SnapshotCopyJob::default(),
+            copying: SnapshotCaptureState::default(),
             fetching: JoinSet::new(),
             withheld: None,
             warns_of_change: !position.results_may_differ,
@@ -203,7 +203,7 @@ impl StateMachineExecutor {
                 self.handle_response(stream, response).await
             }
             ApplyStreamEvent::Work(StateMachineWork::Copy) => {
-                stream.copying = SnapshotCopyJob::Requested;
+                stream.copying = SnapshotCaptureState::Requested;
                 Ok(())
             }
             ApplyStreamEvent::Work(StateMachineWork::Apply(run)) => {
@@ -312,20 +312,20 @@ impl StateMachineExecutor {
 
     async fn handle_copy(
         &mut self,
-        copied: SnapshotCopyEvent,
+        copied: SnapshotCaptureEvent,
         applied: OperationIndex,
     ) -> Result<(), StateMachineTaskMode> {
         match copied {
-            SnapshotCopyEvent::Begun => {
+            SnapshotCaptureEvent::Begun => {
                 self.report(StateMachineTaskEvent::Event(ExecutorEvent::CopyBegun))
                     .await
             }
-            SnapshotCopyEvent::Complete(spool) => {
+            SnapshotCaptureEvent::Complete(spool) => {
                 self.status
                     .send_if_modified(|status| status.snapshot_failure.take().is_some());
                 self.report(StateMachineTaskEvent::Copied(Some(spool))).await
             }
-            SnapshotCopyEvent::Failed(why) => {
+            SnapshotCaptureEvent::Failed(why) => {
                 warn!(
                     error = why,
                     "Node {}: no snapshot of the state machine at {}: {why}", self.node, self.url
@@ -344,13 +344,13 @@ impl StateMachineExecutor {
                 });
                 Ok(())
             }
-            SnapshotCopyEvent::Abandoned => self.report(StateMachineTaskEvent::Copied(None)).await,
+            SnapshotCaptureEvent::Abandoned => self.report(StateMachineTaskEvent::Copied(None)).await,
         }
     }
 }
 
 impl ApplyStream {
-    fn enqueue(&mut self, run: RevocableOperationRun) {
+    fn enqueue(&mut self, run: RevocableExecutionBatch) {
         let mut message: Vec<AppliedOperation> = Vec::new();
         let mut bytes = 0;
         for operation in run.operations {
@@ -443,7 +443,7 @@ fn applied(operation: LogOperation) -> AppliedOperation {
 }
 
 /// An Apply stream on which the state machine has responded to the hello with its position.
-struct OpenedApplyStream {
+struct ApplyStreamAfterHandshake {
     client: StateMachineClient<Channel>,
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
@@ -454,7 +454,7 @@ async fn open(
     url: &str,
     node: NodeNumber,
     cluster: ClusterId,
-) -> Result<OpenedApplyStream, StateMachineFailure> {
+) -> Result<ApplyStreamAfterHandshake, StateMachineFailure> {
     let mut client = connect(url).await?;
     let (requests, outgoing) = mpsc::channel(MESSAGES_MAX);
     let hello = apply_request::Message::Hello(ApplyHello {
@@ -482,7 +482,7 @@ async fn open(
     match first.and_then(|first| first.message) {
         Some(apply_response::Message::Position(position)) => {
             check(&position)?;
-            Ok(OpenedApplyStream {
+            Ok(ApplyStreamAfterHandshake {
                 client,
                 requests,
                 responses,

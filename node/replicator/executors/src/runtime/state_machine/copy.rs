@@ -35,7 +35,7 @@ pub struct SnapshotSpoolFile {
 
 /// The copy that was requested last.
 #[derive(Debug, Default)]
-pub(super) enum SnapshotCopyJob {
+pub(super) enum SnapshotCaptureState {
     #[default]
     None,
     /// Starts once all operations that were sent are applied, so that the last operation in the copy is
@@ -51,7 +51,7 @@ pub(super) enum SnapshotCopyJob {
 }
 
 /// Progress of a copy.
-pub(super) enum SnapshotCopyEvent {
+pub(super) enum SnapshotCaptureEvent {
     /// Operations may be sent again.
     Begun,
     Complete(SnapshotSpoolFile),
@@ -61,7 +61,7 @@ pub(super) enum SnapshotCopyEvent {
     Abandoned,
 }
 
-impl SnapshotCopyJob {
+impl SnapshotCaptureState {
     pub(super) fn allows_operations(&self) -> bool {
         matches!(
             self,
@@ -87,13 +87,13 @@ impl SnapshotCopyJob {
     }
 
     /// Waits for the next progress of the copy.
-    pub(super) async fn progress(&mut self) -> SnapshotCopyEvent {
+    pub(super) async fn progress(&mut self) -> SnapshotCaptureEvent {
         let (begins, reading) = match self {
             Self::InProgress { begins, reading } => (begins, reading),
             Self::Failed(until) => {
                 sleep_until(*until).await;
                 *self = Self::None;
-                return SnapshotCopyEvent::Abandoned;
+                return SnapshotCaptureEvent::Abandoned;
             }
             Self::None | Self::Requested => return pending().await,
         };
@@ -101,24 +101,24 @@ impl SnapshotCopyJob {
             let has_begun = beginning.await.is_ok();
             *begins = None;
             if has_begun {
-                return SnapshotCopyEvent::Begun;
+                return SnapshotCaptureEvent::Begun;
             }
         }
         let ended = reading.await;
         match ended.unwrap_or_else(|error| Err(error.into())) {
             Ok(spool) => {
                 *self = Self::None;
-                SnapshotCopyEvent::Complete(spool)
+                SnapshotCaptureEvent::Complete(spool)
             }
             Err(why) => {
                 *self = Self::Failed(Instant::now() + RETRY);
-                SnapshotCopyEvent::Failed(first_line(&why.to_string()))
+                SnapshotCaptureEvent::Failed(first_line(&why.to_string()))
             }
         }
     }
 }
 
-impl Drop for SnapshotCopyJob {
+impl Drop for SnapshotCaptureState {
     fn drop(&mut self) {
         if let Self::InProgress { reading, .. } = self {
             reading.abort();

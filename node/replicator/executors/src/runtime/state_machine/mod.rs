@@ -28,11 +28,11 @@ use tonic::transport::{Channel, Endpoint};
 use tracing::{info, warn};
 
 use crate::effect::{ExecutorEvent, SnapshotToRestore};
-use crate::runtime::link::ExecutorTaskLink;
+use crate::runtime::link::ExecutorTaskContext;
 use crate::runtime::query::{PendingExecutorQuery, rejection};
-use crate::runtime::result_hashes::ResultHashCache;
+use crate::runtime::result_hashes::ApplyResultHashCache;
 use crate::runtime::results::ExecutionResultCache;
-use crate::runtime::run_tracker::RevocableOperationRun;
+use crate::runtime::run_tracker::RevocableExecutionBatch;
 
 pub use copy::SnapshotSpoolFile;
 
@@ -62,7 +62,7 @@ pub(crate) enum StateMachineTaskRequest {
 /// Work for a connected state machine. One queue keeps the order, so that a copy is made after the operation that the core has chosen.
 #[derive(Debug)]
 pub(crate) enum StateMachineWork {
-    Apply(RevocableOperationRun),
+    Apply(RevocableExecutionBatch),
     Copy,
     /// Fetch the outputs after this number.
     Outputs(u64),
@@ -118,7 +118,7 @@ pub(crate) struct StateMachineExecutor {
     cluster: watch::Receiver<Option<ClusterId>>,
     status: watch::Sender<ExecutorStatus>,
     results: ExecutionResultCache,
-    hashes: ResultHashCache,
+    hashes: ApplyResultHashCache,
     /// The status names an operation whose result has changed.
     has_changed_result: bool,
     /// Consecutive failures.
@@ -176,12 +176,12 @@ impl StateMachineFailure {
 impl StateMachineExecutor {
     /// The task, and the driver's side of it.
     pub(crate) fn new(
-        link: ExecutorTaskLink,
+        link: ExecutorTaskContext,
         url: String,
         directory: PathBuf,
         runs_max: usize,
         results: ExecutionResultCache,
-        hashes: ResultHashCache,
+        hashes: ApplyResultHashCache,
     ) -> (Self, StateMachineTaskHandle) {
         let (to, requests) = mpsc::channel(MESSAGES_MAX);
         let (reports, from) = mpsc::channel(MESSAGES_MAX);

@@ -17,7 +17,7 @@ use raftlog_time::UnixMicros;
 
 use super::catalog::{StoredChunk, chunks_among};
 use super::damaged::{ChunkFileError, check_head, check_whole, file_of};
-use super::verification::ChunkVerification;
+use super::verification::ChunkVerificationProgress;
 use super::{ChunkIoTask, ChunkStore, data_of};
 use crate::log::durable_state::SealedHistoryState;
 
@@ -26,7 +26,7 @@ const PROBES: usize = 16;
 
 /// A check that waits for the disk. There is at most one of each kind, except for probes: a tick and a listing each start up to [`PROBES`].
 #[derive(Debug, Clone, Copy)]
-pub(super) enum ChunkCheck {
+pub(super) enum PendingChunkIntegrityCheck {
     /// Scrubs and rechecks begin with a listing, because a file that was put back may have another length.
     Listing,
     Probe(ChunkRange),
@@ -36,7 +36,7 @@ pub(super) enum ChunkCheck {
     Recheck(ChunkRange, Option<OperationPosition>),
 }
 
-impl ChunkCheck {
+impl PendingChunkIntegrityCheck {
     fn is_probe(&self) -> bool {
         matches!(self, Self::Probe(_))
     }
@@ -87,28 +87,32 @@ impl ChunkStore {
         }
     }
 
-    pub(super) fn check_done(&mut self, check: ChunkCheck, result: Result<DiskOpOutcome, DiskError>) {
+    pub(super) fn check_done(
+        &mut self,
+        check: PendingChunkIntegrityCheck,
+        result: Result<DiskOpOutcome, DiskError>,
+    ) {
         match check {
-            ChunkCheck::Listing => self.listed(result),
-            ChunkCheck::Probe(chunk) => {
+            PendingChunkIntegrityCheck::Listing => self.listed(result),
+            PendingChunkIntegrityCheck::Probe(chunk) => {
                 match data_of(result).and_then(|bytes| self.current_head(chunk, &bytes)) {
                     Ok(_) | Err(ChunkFileError::Unreadable(_)) => {}
                     Err(problem) => self.checked(chunk, Err(problem)),
                 }
             }
-            ChunkCheck::Scrub(chunk) => {
+            PendingChunkIntegrityCheck::Scrub(chunk) => {
                 let head = self.verification.check(self.owner, chunk, data_of(result));
                 self.checked(chunk.range, head.and_then(|head| self.manifest.check(&head)));
                 self.continue_scrub();
             }
-            ChunkCheck::BeforeRecheck(chunk) => {
+            PendingChunkIntegrityCheck::BeforeRecheck(chunk) => {
                 let next = data_of(result)
                     .ok()
                     .and_then(|bytes| ChunkHeader::decode(&bytes).ok());
-                let recheck = ChunkCheck::Recheck(chunk, next.map(|next| next.before));
+                let recheck = PendingChunkIntegrityCheck::Recheck(chunk, next.map(|next| next.before));
                 self.start(ChunkIoTask::Check(recheck), self.scan(chunk));
             }
-            ChunkCheck::Recheck(chunk, end) => {
+            PendingChunkIntegrityCheck::Recheck(chunk, end) => {
                 let verdict = self.verify_whole(chunk, end, data_of(result));
                 let is_sound = verdict.is_ok();
                 self.checked(chunk, verdict);
@@ -137,7 +141,7 @@ impl ChunkStore {
         self.manifest.check(&head)
     }
 
-    fn checks(&self) -> impl Iterator<Item = ChunkCheck> {
+    fn checks(&self) -> impl Iterator<Item = PendingChunkIntegrityCheck> {
         self.in_flight.values().filter_map(|task| match task {
             ChunkIoTask::Check(check) => Some(*check),
             _ => None,
@@ -146,8 +150,12 @@ impl ChunkStore {
 
     /// Whether a listing is in flight, or a probe that it may have started.
     pub(in crate::log) fn is_listing(&self) -> bool {
-        self.checks()
-            .any(|check| matches!(check, ChunkCheck::Listing | ChunkCheck::Probe(_)))
+        self.checks().any(|check| {
+            matches!(
+                check,
+                PendingChunkIntegrityCheck::Listing | PendingChunkIntegrityCheck::Probe(_)
+            )
+        })
     }
 
     fn probe(&mut self) {
@@ -158,14 +166,23 @@ impl ChunkStore {
         for chunk in turn {
             self.probed = chunk.last;
             if !self.damaged.contains_key(&chunk) {
-                self.start(ChunkIoTask::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
+                self.start(
+                    ChunkIoTask::Check(PendingChunkIntegrityCheck::Probe(chunk)),
+                    read_head(chunk),
+                );
             }
         }
     }
 
     pub(in crate::log) fn list(&mut self) {
-        if !self.checks().any(|check| matches!(check, ChunkCheck::Listing)) {
-            self.start(ChunkIoTask::Check(ChunkCheck::Listing), DiskIoOp::List);
+        if !self
+            .checks()
+            .any(|check| matches!(check, PendingChunkIntegrityCheck::Listing))
+        {
+            self.start(
+                ChunkIoTask::Check(PendingChunkIntegrityCheck::Listing),
+                DiskIoOp::List,
+            );
         }
     }
 
@@ -193,9 +210,12 @@ impl ChunkStore {
                 .is_some_and(|current| current.bytes != file.bytes);
             if differs
                 && !self.damaged.contains_key(&chunk)
-                && self.checks().filter(ChunkCheck::is_probe).count() < 2 * PROBES
+                && self.checks().filter(PendingChunkIntegrityCheck::is_probe).count() < 2 * PROBES
             {
-                self.start(ChunkIoTask::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
+                self.start(
+                    ChunkIoTask::Check(PendingChunkIntegrityCheck::Probe(chunk)),
+                    read_head(chunk),
+                );
             }
             return;
         }
@@ -221,7 +241,7 @@ impl ChunkStore {
 
     pub(super) fn begin_scrub(&mut self, sealed: SealedHistoryState) {
         self.scrubs.begin();
-        self.verification = ChunkVerification::new(sealed, &self.catalog);
+        self.verification = ChunkVerificationProgress::new(sealed, &self.catalog);
         self.continue_scrub();
     }
 
@@ -229,12 +249,13 @@ impl ChunkStore {
         let is_resumed = self.verification.is_resumed;
         if let Some(chunk) = self.verification.next(&self.catalog) {
             return self.start(
-                ChunkIoTask::Check(ChunkCheck::Scrub(chunk)),
+                ChunkIoTask::Check(PendingChunkIntegrityCheck::Scrub(chunk)),
                 self.scan(chunk.range),
             );
         }
         if is_resumed {
-            self.verification = ChunkVerification::new(SealedHistoryState::through(self.end), &self.catalog);
+            self.verification =
+                ChunkVerificationProgress::new(SealedHistoryState::through(self.end), &self.catalog);
             return self.continue_scrub();
         }
         self.scrubs.finish();
@@ -253,10 +274,12 @@ impl ChunkStore {
     }
 
     pub(super) fn recheck(&mut self, chunk: ChunkRange) {
-        if self
-            .checks()
-            .any(|check| matches!(check, ChunkCheck::BeforeRecheck(_) | ChunkCheck::Recheck(..)))
-        {
+        if self.checks().any(|check| {
+            matches!(
+                check,
+                PendingChunkIntegrityCheck::BeforeRecheck(_) | PendingChunkIntegrityCheck::Recheck(..)
+            )
+        }) {
             return;
         }
         self.rechecked = Some(chunk);
@@ -264,14 +287,14 @@ impl ChunkStore {
             Some(next) if self.damaged.contains_key(&next.range) => None,
             Some(next) => {
                 return self.start(
-                    ChunkIoTask::Check(ChunkCheck::BeforeRecheck(chunk)),
+                    ChunkIoTask::Check(PendingChunkIntegrityCheck::BeforeRecheck(chunk)),
                     read_head(next.range),
                 );
             }
             None => Some(self.end),
         };
         self.start(
-            ChunkIoTask::Check(ChunkCheck::Recheck(chunk, end)),
+            ChunkIoTask::Check(PendingChunkIntegrityCheck::Recheck(chunk, end)),
             self.scan(chunk),
         );
     }

@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::catalog::{head_of, list_files};
 use super::damaged::ChunkFileError;
 
-/// A [`ManifestRecord`], and its XXH3 as a little-endian u64. The seed is the ID of the directory.
+/// A [`ErasureManifestRecord`], and its XXH3 as a little-endian u64. The seed is the ID of the directory.
 const FILE: DataFileName = DataFileName::named("erasure-manifest");
 /// A longer file is not loaded. This is enough for millions of chunks.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -61,7 +61,7 @@ impl ChunkFingerprint {
 }
 
 #[derive(Message)]
-struct ManifestRecord {
+struct ErasureManifestRecord {
     #[prost(uint64, tag = "1")]
     complete_through: u64,
     #[prost(message, repeated, tag = "2")]
@@ -70,7 +70,7 @@ struct ManifestRecord {
     announced: Option<ChunkFingerprint>,
 }
 
-impl ManifestRecord {
+impl ErasureManifestRecord {
     /// `None` if the file is missing, damaged, or of another directory.
     fn load(disk: &mut dyn DiskBackend, owner: MemberId) -> Option<Self> {
         let name = FILE.to_string();
@@ -105,7 +105,7 @@ impl ManifestRecord {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-enum ManifestWriteState {
+enum ErasureManifestWriteState {
     #[default]
     Idle,
     InFlight,
@@ -120,13 +120,13 @@ pub(in crate::log) struct ErasureManifest {
     /// The file that is about to replace a listed one. After a crash, the chunk may have either.
     announced: Option<ChunkFingerprint>,
     needs_write: bool,
-    write: ManifestWriteState,
+    write: ErasureManifestWriteState,
 }
 
 impl ErasureManifest {
     /// The manifest of a directory in whose chunks the erasures up to `erased_through` are applied.
     pub(super) fn load(disk: &mut dyn DiskBackend, owner: MemberId, erased_through: OperationIndex) -> Self {
-        let record = ManifestRecord::load(disk, owner).unwrap_or_default();
+        let record = ErasureManifestRecord::load(disk, owner).unwrap_or_default();
         let mut manifest = Self::default();
         if record.complete_through < erased_through.0 {
             return manifest;
@@ -147,9 +147,9 @@ impl ErasureManifest {
 
     /// Stores the manifest of a new directory, in which no chunk has had an earlier file.
     pub(in crate::log) fn store_empty(owner: MemberId, erased_through: OperationIndex) -> DiskIoOp {
-        let record = ManifestRecord {
+        let record = ErasureManifestRecord {
             complete_through: erased_through.0,
-            ..ManifestRecord::default()
+            ..ErasureManifestRecord::default()
         };
         record.store(owner)
     }
@@ -203,26 +203,26 @@ impl ErasureManifest {
     }
 
     pub(in crate::log) fn is_stored(&self) -> bool {
-        !self.needs_write && self.write == ManifestWriteState::Idle
+        !self.needs_write && self.write == ErasureManifestWriteState::Idle
     }
 
     pub(in crate::log) fn lacks_space(&self) -> bool {
-        self.write == ManifestWriteState::LacksSpace
+        self.write == ErasureManifestWriteState::LacksSpace
     }
 
     /// The disk may have space again.
     pub(in crate::log) fn retry(&mut self) {
         if self.lacks_space() {
-            self.write = ManifestWriteState::Idle;
+            self.write = ErasureManifestWriteState::Idle;
         }
     }
 
     /// The write that is due, whose result belongs to [`ErasureManifest::written`].
     pub(super) fn next_write(&mut self, owner: MemberId) -> Option<DiskIoOp> {
-        if !self.needs_write || self.write != ManifestWriteState::Idle {
+        if !self.needs_write || self.write != ErasureManifestWriteState::Idle {
             return None;
         }
-        let record = ManifestRecord {
+        let record = ErasureManifestRecord {
             complete_through: self
                 .complete_through
                 .expect("only a complete manifest is written")
@@ -231,17 +231,17 @@ impl ErasureManifest {
             announced: self.announced,
         };
         self.needs_write = false;
-        self.write = ManifestWriteState::InFlight;
+        self.write = ErasureManifestWriteState::InFlight;
         Some(record.store(owner))
     }
 
     /// An error is fatal.
     pub(super) fn written(&mut self, result: Result<DiskOpOutcome, DiskError>) -> Result<(), DiskError> {
         match result {
-            Ok(_) => self.write = ManifestWriteState::Idle,
+            Ok(_) => self.write = ErasureManifestWriteState::Idle,
             Err(error) if error.kind == DiskErrorKind::Full => {
                 self.needs_write = true;
-                self.write = ManifestWriteState::LacksSpace;
+                self.write = ErasureManifestWriteState::LacksSpace;
             }
             Err(error) => return Err(error),
         }

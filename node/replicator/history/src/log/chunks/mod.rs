@@ -21,13 +21,13 @@ use super::request::DiskReadRequest;
 use catalog::ChunkCatalog;
 pub use catalog::StoredChunk;
 pub(super) use catalog::head_of;
-use checks::ChunkCheck;
+use checks::PendingChunkIntegrityCheck;
 pub(super) use damaged::{ChunkFileError, check_head};
 pub use damaged::{DamagedChunk, file_of};
 pub(super) use manifest::{ChunkFingerprint, ErasureManifest};
 pub use scrub_schedule::ScrubSchedule;
-use tables::{ChunkReadStep, ChunkSection, ChunkTableCache};
-use verification::ChunkVerification;
+use tables::{ChunkBlockIndexCache, ChunkReadStep, ChunkSection};
+use verification::ChunkVerificationProgress;
 
 /// The IDs of operations on chunks follow this number, which those of the segments never reach.
 const OPS_AFTER: u64 = 1 << 62;
@@ -36,7 +36,7 @@ const OPS_AFTER: u64 = 1 << 62;
 #[derive(Debug)]
 enum ChunkIoTask {
     Read(DiskReadRequest, ChunkRange, ChunkSection),
-    Check(ChunkCheck),
+    Check(PendingChunkIntegrityCheck),
     StoreManifest,
     Remove,
     /// The chunk was replaced during this task, which has to begin again.
@@ -63,10 +63,10 @@ pub(super) struct ChunkStore {
     catalog: ChunkCatalog,
     /// The last position in the catalog, if that has a chunk.
     end: OperationPosition,
-    tables: ChunkTableCache,
+    tables: ChunkBlockIndexCache,
     pub(super) manifest: ErasureManifest,
     pub(super) scrubs: ScrubSchedule,
-    verification: ChunkVerification,
+    verification: ChunkVerificationProgress,
     damaged: BTreeMap<ChunkRange, ChunkFileError>,
     /// Damage that is yet to be logged.
     pub(super) findings: Vec<DamagedChunk>,
@@ -108,9 +108,9 @@ impl ChunkStore {
             end: sealed.last,
             manifest: ErasureManifest::load(disk, owner, erased_through),
             scrubs: ScrubSchedule::default(),
-            verification: ChunkVerification::default(),
+            verification: ChunkVerificationProgress::default(),
             catalog,
-            tables: ChunkTableCache::default(),
+            tables: ChunkBlockIndexCache::default(),
             damaged: BTreeMap::new(),
             findings: Vec::new(),
             removals: VecDeque::new(),
@@ -283,7 +283,7 @@ impl ChunkStore {
         let (chunk, waiting) = self.replacement.take().expect("a chunk is being replaced");
         if let Some(bytes) = bytes {
             self.catalog.resize(chunk, bytes);
-            self.tables = ChunkTableCache::default();
+            self.tables = ChunkBlockIndexCache::default();
         }
         for task in waiting {
             self.restart_task(&task);
@@ -293,7 +293,7 @@ impl ChunkStore {
     fn restart_task(&mut self, task: &ChunkIoTask) {
         match *task {
             ChunkIoTask::Read(read, chunk, _) => self.read(read, chunk),
-            ChunkIoTask::Check(ChunkCheck::Scrub(_)) => self.continue_scrub(),
+            ChunkIoTask::Check(PendingChunkIntegrityCheck::Scrub(_)) => self.continue_scrub(),
             // A later tick repeats it.
             ChunkIoTask::Check(_) => {}
             ChunkIoTask::StoreManifest | ChunkIoTask::Remove | ChunkIoTask::Invalidated(_) => {
@@ -406,7 +406,7 @@ impl ChunkStore {
         };
         if is_news {
             // The tables in memory may be those of another file.
-            self.tables = ChunkTableCache::default();
+            self.tables = ChunkBlockIndexCache::default();
             self.findings.push(damaged.clone());
         }
         if is_news && damaged.problem == ChunkFileError::Outdated {

@@ -42,12 +42,12 @@ impl ChunkSection {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ChunkTableCache {
+pub(super) struct ChunkBlockIndexCache {
     heads: FifoCache<ChunkHeader>,
     pages: FifoCache<Vec<ChunkBlock>>,
 }
 
-impl ChunkTableCache {
+impl ChunkBlockIndexCache {
     /// The first section for this read that is not in memory.
     pub(super) fn first_section(&self, read: DiskReadRequest) -> ChunkSection {
         let blocks = self

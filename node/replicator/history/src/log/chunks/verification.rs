@@ -13,7 +13,7 @@ use crate::log::durable_state::SealedHistoryState;
 const BOOKMARK_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct ChunkVerification {
+pub(super) struct ChunkVerificationProgress {
     /// The chunks up to here are not checked yet.
     through: OperationIndex,
     /// The position at `through`, unless the chunk after it is damaged.
@@ -26,7 +26,7 @@ pub(super) struct ChunkVerification {
     pub(super) is_resumed: bool,
 }
 
-impl ChunkVerification {
+impl ChunkVerificationProgress {
     pub(super) fn new(sealed: SealedHistoryState, row: &ChunkCatalog) -> Self {
         let is_resumed = row.find(sealed.unverified.index).is_some();
         let start = if is_resumed {
@@ -54,7 +54,7 @@ impl ChunkVerification {
         next
     }
 
-    /// Takes the contents of the chunk that [`ChunkVerification::next`] has returned.
+    /// Takes the contents of the chunk that [`ChunkVerificationProgress::next`] has returned.
     pub(super) fn check(
         &mut self,
         owner: MemberId,

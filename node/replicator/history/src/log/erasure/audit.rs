@@ -14,10 +14,10 @@ use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_storage::{DataFileName, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
-use crate::effect::{LogEffect, LogEffectSink, LogNotice};
+use crate::effect::{LogStorageNotice, ReplicatorLogEffect, ReplicatorLogEffectSink};
 use crate::log::ReplicatorLog;
 use crate::log::chunks::{ChunkFileError, ChunkFingerprint, check_head, data_of, file_of};
-use crate::log::compression::{CompressionJob, CompressionJobKind};
+use crate::log::compression::{ChunkCompressionJob, ChunkCompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`ERASE_CHUNK`](super::ERASE_CHUNK).
 pub(in crate::log) const AUDIT_CHUNK: DiskOpId = DiskOpId(u64::MAX - 4);
@@ -194,7 +194,7 @@ impl ReplicatorLog {
     }
 
     /// Completes the current chunk of an audit as far as possible.
-    pub(super) fn continue_audited_chunk(&mut self, effects: &mut dyn LogEffectSink) {
+    pub(super) fn continue_audited_chunk(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let Some(audit) = &mut self.erasures.audit else {
             return;
         };
@@ -206,23 +206,28 @@ impl ReplicatorLog {
                     Arc::default()
                 };
                 let owner = self.chunks.owner;
-                effects.push(LogEffect::Compress(CompressionJob(CompressionJobKind::Inspect {
-                    chunk,
-                    owner,
-                    bytes,
-                    mask,
-                })));
+                effects.push(ReplicatorLogEffect::Compress(ChunkCompressionJob(
+                    ChunkCompressionJobKind::Inspect {
+                        chunk,
+                        owner,
+                        bytes,
+                        mask,
+                    },
+                )));
                 audit.step = ErasureAuditStep::Inspecting;
             }
             ErasureAuditStep::Inspected(chunk, mut inspected) => match inspected.rewritten.take() {
                 Some(data) => {
                     self.chunks.begin_replacement(chunk);
                     let file = file_of(chunk);
-                    effects.push(LogEffect::Notice(LogNotice::ReapplyingErasure {
+                    effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::ReapplyingErasure {
                         node: self.config.node,
                         file,
                     }));
-                    effects.push(LogEffect::Disk(AUDIT_CHUNK, DiskIoOp::Replace { file, data }));
+                    effects.push(ReplicatorLogEffect::Disk(
+                        AUDIT_CHUNK,
+                        DiskIoOp::Replace { file, data },
+                    ));
                     audit.step = ErasureAuditStep::Storing(chunk, inspected);
                 }
                 None => self.audited(chunk, &inspected),
@@ -232,7 +237,7 @@ impl ReplicatorLog {
     }
 
     /// Begins an audit that is due, or the next chunk of one.
-    pub(super) fn audit_next_chunk(&mut self, effects: &mut dyn LogEffectSink) {
+    pub(super) fn audit_next_chunk(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         self.begin_audit_when_due();
         while !self.erasures.is_replacing()
             && let Some(audit) = &mut self.erasures.audit
@@ -249,7 +254,7 @@ impl ReplicatorLog {
             };
             match self.chunks.problem_of(chunk) {
                 None | Some(ChunkFileError::Outdated | ChunkFileError::DamagedBeforeStart) => {
-                    effects.push(LogEffect::Disk(AUDIT_CHUNK, self.chunks.scan(chunk)));
+                    effects.push(ReplicatorLogEffect::Disk(AUDIT_CHUNK, self.chunks.scan(chunk)));
                     audit.step = ErasureAuditStep::Reading(chunk);
                 }
                 // The chunk may have erasures, so the audit waits until its file is put back.

@@ -21,12 +21,12 @@ use raftlog_replicate_log::erasure::PENDING_MAX;
 
 use super::ReplicatorLog;
 use super::sealing::ChunkSealingState;
-use crate::effect::{LogEffect, LogEffectSink, LogNotice};
+use crate::effect::{LogStorageNotice, ReplicatorLogEffect, ReplicatorLogEffectSink};
 pub(super) use audit::AUDIT_CHUNK;
 use audit::ErasureAudit;
 pub(super) use pending::PendingErasures;
-use replacing::ChunkReplacementState;
 pub(super) use replacing::ERASE_CHUNK;
+use replacing::ErasureChunkRewriteState;
 use search::ErasureChunkSearch;
 
 /// A pass begins at once when an erasure keeps this many segments from being sealed.
@@ -46,28 +46,28 @@ pub(super) struct LogErasureState {
     /// The erasures up to here were already applied to every operation when it arrived, because all were copied from members that knew
     /// them.
     pub(super) applied_on_arrival: OperationIndex,
-    pass: Option<ErasurePassPhase>,
+    pass: Option<LogErasurePhase>,
     is_blocked: bool,
     pub(super) audit: Option<ErasureAudit>,
 }
 
 #[derive(Debug)]
-enum ErasurePassPhase {
+enum LogErasurePhase {
     RollingSegment,
-    Replacing(ChunkReplacementState),
+    Replacing(ErasureChunkRewriteState),
     /// The erasures up to this operation, which is the last of the old segments, are applied to all chunks.
     Sealing(OperationIndex),
 }
 
 impl LogErasureState {
     pub(super) fn is_replacing(&self) -> bool {
-        matches!(self.pass, Some(ErasurePassPhase::Replacing(_)))
+        matches!(self.pass, Some(LogErasurePhase::Replacing(_)))
     }
 
     /// A pass waits until this operation is sealed.
     pub(super) fn awaited(&self) -> Option<OperationIndex> {
         match self.pass {
-            Some(ErasurePassPhase::Sealing(through)) => Some(through),
+            Some(LogErasurePhase::Sealing(through)) => Some(through),
             _ => None,
         }
     }
@@ -156,13 +156,13 @@ impl ReplicatorLog {
     }
 
     /// Begins or continues a pass and an audit. Between two chunks of the audit, the pass goes first.
-    pub(super) fn erase_when_due(&mut self, effects: &mut dyn LogEffectSink) {
+    pub(super) fn erase_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         self.continue_audited_chunk(effects);
         self.continue_pass(effects);
         self.audit_next_chunk(effects);
     }
 
-    fn continue_pass(&mut self, effects: &mut dyn LogEffectSink) {
+    fn continue_pass(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         if self.erasures.is_blocked && self.chunks.last_damaged().is_none() {
             self.erase_now(self.erasures.last);
         }
@@ -173,7 +173,7 @@ impl ReplicatorLog {
                 let through = through.min(self.erasures.last).max(self.erasures.erased_through);
                 self.erasures.erased_through = through;
                 self.erasures.pass = None;
-                effects.push(LogEffect::Notice(LogNotice::Erased {
+                effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Erased {
                     node: self.config.node,
                     through,
                 }));
@@ -185,11 +185,11 @@ impl ReplicatorLog {
                 if !self.erasures.is_blocked || self.wal.retired_through() < Some(self.erasures.last) {
                     self.wal.retire_segments();
                 }
-                self.erasures.pass = Some(ErasurePassPhase::RollingSegment);
+                self.erasures.pass = Some(LogErasurePhase::RollingSegment);
             }
-            Some(ErasurePassPhase::RollingSegment) => self.begin_replacing(effects),
-            Some(ErasurePassPhase::Replacing(_)) => self.continue_replacing(effects),
-            None | Some(ErasurePassPhase::Sealing(_)) => {}
+            Some(LogErasurePhase::RollingSegment) => self.begin_replacing(effects),
+            Some(LogErasurePhase::Replacing(_)) => self.continue_replacing(effects),
+            None | Some(LogErasurePhase::Sealing(_)) => {}
         }
     }
 
@@ -207,7 +207,7 @@ impl ReplicatorLog {
         is_wanted || is_urgent && !erasures.is_blocked
     }
 
-    fn begin_replacing(&mut self, effects: &mut dyn LogEffectSink) {
+    fn begin_replacing(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let retired = self.wal.retired_through();
         let Some(through) = retired.filter(|through| *through <= self.writing.durable_commit()) else {
             return;
@@ -225,10 +225,10 @@ impl ReplicatorLog {
         {
             return;
         }
-        self.erasures.pass = Some(ErasurePassPhase::Replacing(ChunkReplacementState::through(
+        self.erasures.pass = Some(LogErasurePhase::Replacing(ErasureChunkRewriteState::through(
             through,
         )));
-        effects.push(LogEffect::Search(ErasureChunkSearch {
+        effects.push(ReplicatorLogEffect::Search(ErasureChunkSearch {
             erasures: self.erasures.pending.through(through).cloned().collect(),
             chunks: self.chunks.catalog().iter().map(|chunk| chunk.range).collect(),
         }));

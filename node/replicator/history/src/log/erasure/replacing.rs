@@ -9,27 +9,27 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
-use super::{ErasurePassPhase, LogErasureState};
-use crate::effect::{LogEffect, LogEffectSink};
+use super::{LogErasurePhase, LogErasureState};
+use crate::effect::{ReplicatorLogEffect, ReplicatorLogEffectSink};
 use crate::log::ReplicatorLog;
 use crate::log::chunks::{ChunkFileError, ChunkFingerprint, data_of, file_of};
-use crate::log::compression::{CompressionJob, CompressionJobKind};
+use crate::log::compression::{ChunkCompressionJob, ChunkCompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`STORE_CHUNK`](crate::log::sealing::STORE_CHUNK).
 pub(in crate::log) const ERASE_CHUNK: DiskOpId = DiskOpId(u64::MAX - 3);
 
 #[derive(Debug)]
-pub(super) struct ChunkReplacementState {
+pub(super) struct ErasureChunkRewriteState {
     /// The pass is for the erasures up to this operation.
     through: OperationIndex,
     /// The chunks after the current one.
     chunks: BTreeSet<ChunkRange>,
-    step: ChunkReplacementStep,
+    step: ErasureChunkRewritePhase,
     has_met_damage: bool,
 }
 
 #[derive(Debug, Default)]
-enum ChunkReplacementStep {
+enum ErasureChunkRewritePhase {
     Searching,
     #[default]
     NextChunk,
@@ -44,21 +44,21 @@ enum ChunkReplacementStep {
     StoringManifest,
 }
 
-impl ChunkReplacementState {
+impl ErasureChunkRewriteState {
     pub(super) fn through(through: OperationIndex) -> Self {
         Self {
             through,
             chunks: BTreeSet::new(),
-            step: ChunkReplacementStep::Searching,
+            step: ErasureChunkRewritePhase::Searching,
             has_met_damage: false,
         }
     }
 }
 
 impl LogErasureState {
-    fn replacing(&mut self) -> &mut ChunkReplacementState {
+    fn replacing(&mut self) -> &mut ErasureChunkRewriteState {
         match &mut self.pass {
-            Some(ErasurePassPhase::Replacing(replacing)) => replacing,
+            Some(LogErasurePhase::Replacing(replacing)) => replacing,
             _ => unreachable!("a pass waits for its effects"),
         }
     }
@@ -68,10 +68,10 @@ impl LogErasureState {
         if let Some(audit) = &mut self.audit {
             audit.retry();
         }
-        if let Some(ErasurePassPhase::Replacing(replacing)) = &mut self.pass
-            && let ChunkReplacementStep::LacksSpace(chunk, bytes) = &replacing.step
+        if let Some(LogErasurePhase::Replacing(replacing)) = &mut self.pass
+            && let ErasureChunkRewritePhase::LacksSpace(chunk, bytes) = &replacing.step
         {
-            replacing.step = ChunkReplacementStep::ToStore(*chunk, bytes.clone());
+            replacing.step = ErasureChunkRewritePhase::ToStore(*chunk, bytes.clone());
         }
     }
 }
@@ -80,21 +80,21 @@ impl ReplicatorLog {
     /// The number of chunks that a pass has yet to look at.
     pub fn chunks_to_erase(&self) -> usize {
         match &self.erasures.pass {
-            Some(ErasurePassPhase::Replacing(replacing)) => replacing.chunks.len() + 1,
+            Some(LogErasurePhase::Replacing(replacing)) => replacing.chunks.len() + 1,
             _ => 0,
         }
     }
 
-    /// Takes the result of [`LogEffect::Search`].
+    /// Takes the result of [`ReplicatorLogEffect::Search`].
     pub fn searched(&mut self, chunks: BTreeSet<ChunkRange>) {
         let replacing = self.erasures.replacing();
         replacing.chunks = chunks;
-        replacing.step = ChunkReplacementStep::NextChunk;
+        replacing.step = ErasureChunkRewritePhase::NextChunk;
     }
 
-    pub(super) fn continue_replacing(&mut self, effects: &mut dyn LogEffectSink) {
+    pub(super) fn continue_replacing(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let step = match std::mem::take(&mut self.erasures.replacing().step) {
-            ChunkReplacementStep::NextChunk => {
+            ErasureChunkRewritePhase::NextChunk => {
                 let Some(chunk) = self.erasures.replacing().chunks.pop_first() else {
                     return self.end_replacing();
                 };
@@ -103,38 +103,36 @@ impl ReplicatorLog {
                     offset: 0,
                     length: self.chunks.length_of(chunk),
                 };
-                effects.push(LogEffect::Disk(ERASE_CHUNK, read));
-                ChunkReplacementStep::Reading(chunk)
+                effects.push(ReplicatorLogEffect::Disk(ERASE_CHUNK, read));
+                ErasureChunkRewritePhase::Reading(chunk)
             }
-            ChunkReplacementStep::ToRewrite(chunk, bytes) => {
+            ErasureChunkRewritePhase::ToRewrite(chunk, bytes) => {
                 let mask = Arc::clone(self.erasures.pending.mask());
                 let file = ChunkFingerprint::of_intact(&bytes);
-                effects.push(LogEffect::Compress(CompressionJob(CompressionJobKind::Rewrite {
-                    chunk,
-                    bytes,
-                    mask,
-                })));
-                ChunkReplacementStep::Rewriting(file)
+                effects.push(ReplicatorLogEffect::Compress(ChunkCompressionJob(
+                    ChunkCompressionJobKind::Rewrite { chunk, bytes, mask },
+                )));
+                ErasureChunkRewritePhase::Rewriting(file)
             }
-            ChunkReplacementStep::ToStore(chunk, bytes) if self.chunks.manifest.is_stored() => {
+            ErasureChunkRewritePhase::ToStore(chunk, bytes) if self.chunks.manifest.is_stored() => {
                 self.chunks.begin_replacement(chunk);
-                effects.push(LogEffect::Disk(
+                effects.push(ReplicatorLogEffect::Disk(
                     ERASE_CHUNK,
                     DiskIoOp::Replace {
                         file: file_of(chunk),
                         data: bytes.clone(),
                     },
                 ));
-                ChunkReplacementStep::Storing(chunk, bytes)
+                ErasureChunkRewritePhase::Storing(chunk, bytes)
             }
-            ChunkReplacementStep::StoringManifest => return self.seal_once_recorded(),
+            ErasureChunkRewritePhase::StoringManifest => return self.seal_once_recorded(),
             waiting => waiting,
         };
         self.erasures.replacing().step = step;
     }
 
     fn end_replacing(&mut self) {
-        let &mut ChunkReplacementState {
+        let &mut ErasureChunkRewriteState {
             through,
             has_met_damage,
             ..
@@ -154,11 +152,11 @@ impl ReplicatorLog {
     fn seal_once_recorded(&mut self) {
         let replacing = self.erasures.replacing();
         if !self.chunks.manifest.is_stored() {
-            replacing.step = ChunkReplacementStep::StoringManifest;
+            replacing.step = ErasureChunkRewritePhase::StoringManifest;
             return;
         }
         let through = replacing.through;
-        self.erasures.pass = Some(ErasurePassPhase::Sealing(through));
+        self.erasures.pass = Some(LogErasurePhase::Sealing(through));
         if let Some(audit) = &mut self.erasures.audit {
             for erasure in self.erasures.pending.through(through) {
                 audit.collect(erasure);
@@ -173,16 +171,16 @@ impl ReplicatorLog {
     ) -> Result<(), DiskError> {
         let replacing = self.erasures.replacing();
         match std::mem::take(&mut replacing.step) {
-            ChunkReplacementStep::Reading(chunk) => {
+            ErasureChunkRewritePhase::Reading(chunk) => {
                 // An outdated file would pass for current once it was rewritten, although it lacks earlier erasures.
                 let current =
                     data_of(result).and_then(|bytes| self.chunks.current_head(chunk, &bytes).map(|_| bytes));
                 match current {
-                    Ok(bytes) => replacing.step = ChunkReplacementStep::ToRewrite(chunk, bytes),
+                    Ok(bytes) => replacing.step = ErasureChunkRewritePhase::ToRewrite(chunk, bytes),
                     Err(problem) => self.rewritten(chunk, Err(problem)),
                 }
             }
-            ChunkReplacementStep::Storing(chunk, bytes) => {
+            ErasureChunkRewritePhase::Storing(chunk, bytes) => {
                 self.chunks
                     .end_replacement(result.is_ok().then_some(bytes.len() as u64));
                 if result.is_ok() {
@@ -193,7 +191,7 @@ impl ReplicatorLog {
                 match result {
                     Ok(_) => {}
                     Err(error) if error.kind == DiskErrorKind::Full => {
-                        replacing.step = ChunkReplacementStep::LacksSpace(chunk, bytes);
+                        replacing.step = ErasureChunkRewritePhase::LacksSpace(chunk, bytes);
                     }
                     Err(error) => return Err(error),
                 }
@@ -213,10 +211,10 @@ impl ReplicatorLog {
         match (std::mem::take(&mut replacing.step), result) {
             (_, Ok(Some(bytes))) => {
                 self.chunks.manifest.announce(ChunkFingerprint::of_intact(&bytes));
-                replacing.step = ChunkReplacementStep::ToStore(chunk, bytes);
+                replacing.step = ErasureChunkRewritePhase::ToStore(chunk, bytes);
             }
             // This pass may have replaced it before a crash.
-            (ChunkReplacementStep::Rewriting(file), Ok(None)) => self.chunks.manifest.insert(file),
+            (ErasureChunkRewritePhase::Rewriting(file), Ok(None)) => self.chunks.manifest.insert(file),
             (_, Ok(None)) => unreachable!("a pass waits for its rewrite"),
             (_, Err(problem)) => {
                 replacing.has_met_damage = true;

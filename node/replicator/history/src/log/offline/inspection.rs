@@ -7,9 +7,9 @@ use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-use super::OfflineHistoryError;
-use crate::config::LogConfig;
-use crate::log::chain::TimedPosition;
+use super::OfflineReplicatorLogError;
+use crate::config::ReplicatorLogConfig;
+use crate::log::chain::TimestampedLogPosition;
 use crate::log::chunks::{ChunkStore, head_of};
 use crate::log::durable_state::ReplicatorDurableState;
 use crate::log::{ReplicatorLog, recovery};
@@ -33,7 +33,7 @@ impl DiskBackend for WriteDiscardingDisk<'_> {
 }
 
 /// The committed operations of a replicator that does not run.
-pub struct OfflineHistory<'a> {
+pub struct OfflineReplicatorLog<'a> {
     pub(super) disk: WriteDiscardingDisk<'a>,
     pub(super) log: ReplicatorLog,
     pub(super) state: ReplicatorDurableState,
@@ -43,14 +43,14 @@ pub struct OfflineHistory<'a> {
     pub cluster: ClusterId,
 }
 
-impl<'a> OfflineHistory<'a> {
+impl<'a> OfflineReplicatorLog<'a> {
     /// Checks all segments, but no chunks. Returns `None` if the directory belongs to no cluster.
-    pub fn open(disk: &'a mut dyn DiskBackend) -> Result<Option<Self>, OfflineHistoryError> {
+    pub fn open(disk: &'a mut dyn DiskBackend) -> Result<Option<Self>, OfflineReplicatorLogError> {
         let mut disk = WriteDiscardingDisk(disk);
         // A directory without an identity is opened too, so that other files in it are an error. Any node and any ID will do for that.
         let node = DataDirectoryIdentity::load(&mut disk)?.map_or(1, |identity| identity.node);
         let random = &mut SmallRng::seed_from_u64(0);
-        let (pairing, mut log, state) = recovery::open(&LogConfig::new(node), &mut disk, random)?;
+        let (pairing, mut log, state) = recovery::open(&ReplicatorLogConfig::new(node), &mut disk, random)?;
         // Without its first read, the verification of the chunks never begins.
         log.chunks.ops.clear();
         Ok(pairing.cluster().map(|cluster| Self {
@@ -73,7 +73,7 @@ impl<'a> OfflineHistory<'a> {
     }
 
     /// Reads all chunks, and returns those that are damaged or missing, the oldest first.
-    pub fn damaged_chunks(&mut self) -> Result<Vec<ChunkRange>, OfflineHistoryError> {
+    pub fn damaged_chunks(&mut self) -> Result<Vec<ChunkRange>, OfflineReplicatorLogError> {
         if let Some(sealed) = &mut self.state.sealed {
             sealed.unverified = OperationPosition::default();
         }
@@ -86,13 +86,18 @@ impl<'a> OfflineHistory<'a> {
     }
 
     /// The position of an operation; `None` if it is outside the history, or if damage hides it.
-    pub fn position(&mut self, index: OperationIndex) -> Result<Option<TimedPosition>, OfflineHistoryError> {
+    pub fn position(
+        &mut self,
+        index: OperationIndex,
+    ) -> Result<Option<TimestampedLogPosition>, OfflineReplicatorLogError> {
         if let Some(operation) = self.read_intact(index, index)?.first() {
-            return Ok(Some(TimedPosition::of(operation)));
+            return Ok(Some(TimestampedLogPosition::of(operation)));
         }
         let recorded = [self.state.base, self.state.before_segments()];
         let mut known = recorded.into_iter().chain(self.start_of_chunk_after(index));
-        Ok(known.find(|known| known.index == index).map(TimedPosition::from))
+        Ok(known
+            .find(|known| known.index == index)
+            .map(TimestampedLogPosition::from))
     }
 
     /// Some operations from `first` up to `last`; none if `first` is outside the history, or if the read meets damage.
@@ -100,13 +105,13 @@ impl<'a> OfflineHistory<'a> {
         &mut self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+    ) -> Result<Vec<LogOperation>, OfflineReplicatorLogError> {
         let last = last.min(self.commit());
         if first <= self.base() || first > last {
             return Ok(Vec::new());
         }
         match self.log.read_range_blocking(&mut self.disk, first, last) {
-            Err(OfflineHistoryError::Damaged(_)) => Ok(Vec::new()),
+            Err(OfflineReplicatorLogError::Damaged(_)) => Ok(Vec::new()),
             read => read,
         }
     }

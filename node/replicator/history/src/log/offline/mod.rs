@@ -15,15 +15,15 @@ use raftlog_time::UnixMicros;
 use thiserror::Error;
 
 use super::ReplicatorLog;
-use super::chain::TimedPosition;
+use super::chain::TimestampedLogPosition;
 use super::chunks::{DamagedChunk, ErasureManifest, StoredChunk};
 use super::compression::UnwrittenChunk;
 use super::durable_state::{ReplicatorDurableState, SealedHistoryState};
 use super::record::OperationRecord;
 use super::request::{DiskReadPurpose, DiskReadRequest};
-use crate::effect::LogEvent;
-pub use inspection::OfflineHistory;
-pub use shared::{ForkExecutionPolicy, HistoryForkPoint, SharedHistoryOutcome, keep_shared};
+use crate::effect::ReplicatorLogDiskEvent;
+pub use inspection::OfflineReplicatorLog;
+pub use shared::{HistoryForkPoint, RecoveryReexecutionPolicy, TruncateAtForkOutcome, keep_shared};
 
 /// [`ReplicatorLog::read_blocking`] returns about this many bytes at most.
 const READ_BYTES: usize = 1 << 20;
@@ -31,7 +31,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Why a directory cannot be read or written.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
-pub enum OfflineHistoryError {
+pub enum OfflineReplicatorLogError {
     #[error(transparent)]
     Open(#[from] StorageOpenError),
     #[error(transparent)]
@@ -61,7 +61,7 @@ impl ReplicatorLog {
         &mut self,
         disk: &mut dyn DiskBackend,
         first: OperationIndex,
-    ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+    ) -> Result<Vec<LogOperation>, OfflineReplicatorLogError> {
         self.read_range_blocking(disk, first, self.commit.index)
     }
 
@@ -70,7 +70,7 @@ impl ReplicatorLog {
         disk: &mut dyn DiskBackend,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+    ) -> Result<Vec<LogOperation>, OfflineReplicatorLogError> {
         let read = DiskReadRequest {
             purpose: Some(DiskReadPurpose::Fetch(1)),
             first,
@@ -85,14 +85,17 @@ impl ReplicatorLog {
     }
 
     /// Executes all pending operations, and returns the result of a read among them.
-    fn run_blocking(&mut self, disk: &mut dyn DiskBackend) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+    fn run_blocking(
+        &mut self,
+        disk: &mut dyn DiskBackend,
+    ) -> Result<Vec<LogOperation>, OfflineReplicatorLogError> {
         let mut found = Vec::new();
         while let Some((id, op)) = self.chunks.ops.pop().or_else(|| self.wal.next_op()) {
             for event in self.disk_done(id, disk.execute(&op))? {
                 match event {
-                    LogEvent::Read(_, operations) => found = operations,
-                    LogEvent::FetchFailed(_, damaged) => return Err(damaged.into()),
-                    LogEvent::Persisted(_) | LogEvent::DiskFull(_) => {}
+                    ReplicatorLogDiskEvent::Read(_, operations) => found = operations,
+                    ReplicatorLogDiskEvent::FetchFailed(_, damaged) => return Err(damaged.into()),
+                    ReplicatorLogDiskEvent::Persisted(_) | ReplicatorLogDiskEvent::DiskFull(_) => {}
                 }
             }
         }
@@ -132,11 +135,11 @@ impl HistoryDirectoryWriter {
         &mut self,
         disk: &mut dyn DiskBackend,
         operation: LogOperation,
-    ) -> Result<(), OfflineHistoryError> {
+    ) -> Result<(), OfflineReplicatorLogError> {
         if operation.attributes.is_some() && self.builder.last().attributes_hash == 0 {
             self.attributes_from = operation.index;
         }
-        self.last_time = TimedPosition::of(&operation).time;
+        self.last_time = TimestampedLogPosition::of(&operation).time;
         if ErasureSelection::of(&operation).is_some() {
             self.last_erasure = operation.index;
         }
@@ -151,14 +154,14 @@ impl HistoryDirectoryWriter {
         operations: &[LogOperation],
         block: ChunkBlock,
         stored: &[u8],
-    ) -> Result<(), OfflineHistoryError> {
+    ) -> Result<(), OfflineReplicatorLogError> {
         if block.before.attributes_hash == 0
             && let Some(first) = operations.iter().find(|it| it.attributes.is_some())
         {
             self.attributes_from = first.index;
         }
         if let Some(last) = operations.last() {
-            self.last_time = TimedPosition::of(last).time;
+            self.last_time = TimestampedLogPosition::of(last).time;
         }
         if let Some(erasure) = operations.iter().rfind(|it| ErasureSelection::of(it).is_some()) {
             self.last_erasure = erasure.index;
@@ -179,7 +182,7 @@ impl HistoryDirectoryWriter {
         self.executed = self.last();
     }
 
-    fn store_if_full(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> {
+    fn store_if_full(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineReplicatorLogError> {
         if self.builder.is_full() {
             self.store_chunk(disk)?;
         }
@@ -192,7 +195,7 @@ impl HistoryDirectoryWriter {
         disk: &mut dyn DiskBackend,
         node: NodeNumber,
         cluster: ClusterId,
-    ) -> Result<(), OfflineHistoryError> {
+    ) -> Result<(), OfflineReplicatorLogError> {
         retain_all::remember(disk)?;
         if self.last_erasure > OperationIndex(0) {
             disk.execute(&ErasureManifest::store_empty(self.owner, self.last_erasure))?;
@@ -225,7 +228,7 @@ impl HistoryDirectoryWriter {
         disk: &mut dyn DiskBackend,
         node: NodeNumber,
         state: &ReplicatorDurableState,
-    ) -> Result<(), OfflineHistoryError> {
+    ) -> Result<(), OfflineReplicatorLogError> {
         if !self.builder.is_empty() {
             self.store_chunk(disk)?;
         }
@@ -246,7 +249,7 @@ impl HistoryDirectoryWriter {
         Ok(())
     }
 
-    fn store_chunk(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> {
+    fn store_chunk(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineReplicatorLogError> {
         let next = ChunkBuilder::after(self.builder.last());
         let chunk = UnwrittenChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
         disk.execute(&chunk.store())?;

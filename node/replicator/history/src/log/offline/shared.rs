@@ -12,8 +12,8 @@ use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp, DiskOpOutcome};
 
-use super::{HistoryDirectoryWriter, OfflineHistory, OfflineHistoryError};
-use crate::log::chain::TimedPosition;
+use super::{HistoryDirectoryWriter, OfflineReplicatorLog, OfflineReplicatorLogError};
+use crate::log::chain::TimestampedLogPosition;
 use crate::log::chunks::file_of;
 use crate::log::durable_state::{ReplicatorDurableState, SealedHistoryState};
 
@@ -30,7 +30,7 @@ pub struct HistoryForkPoint {
 
 /// Whether the shared operations still count as executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ForkExecutionPolicy {
+pub enum RecoveryReexecutionPolicy {
     /// The executor continues after those that it has executed.
     Kept,
     /// The executor begins anew, because its state or its parked operations may include lost operations.
@@ -39,7 +39,7 @@ pub enum ForkExecutionPolicy {
 
 /// The result of [`keep_shared`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SharedHistoryOutcome {
+pub enum TruncateAtForkOutcome {
     /// The new directory has the history up to this operation.
     Through(OperationIndex),
     /// The history begins after the fork, or has another hash there.
@@ -56,18 +56,18 @@ pub fn keep_shared(
     old: &mut dyn DiskBackend,
     new: &mut dyn DiskBackend,
     fork: HistoryForkPoint,
-    executions: ForkExecutionPolicy,
+    executions: RecoveryReexecutionPolicy,
     link: &mut dyn FnMut(DataFileName) -> bool,
-) -> Result<SharedHistoryOutcome, OfflineHistoryError> {
+) -> Result<TruncateAtForkOutcome, OfflineReplicatorLogError> {
     if DataDirectoryIdentity::load(new)?.is_some() {
-        return Ok(SharedHistoryOutcome::AlreadyComplete);
+        return Ok(TruncateAtForkOutcome::AlreadyComplete);
     }
-    let Some(mut old) = OfflineHistory::open(old)?.filter(|old| old.base() < fork.index) else {
-        return Ok(SharedHistoryOutcome::Nothing);
+    let Some(mut old) = OfflineReplicatorLog::open(old)?.filter(|old| old.base() < fork.index) else {
+        return Ok(TruncateAtForkOutcome::Nothing);
     };
     let cluster = match old.position(fork.index)? {
         Some(found) if found.position.running_hash == fork.running_hash => fork.cluster,
-        Some(_) => return Ok(SharedHistoryOutcome::Nothing),
+        Some(_) => return Ok(TruncateAtForkOutcome::Nothing),
         // The new history ends before the fork. The node compares it with its own log, as for any replicator of the old cluster.
         None => old.cluster,
     };
@@ -84,11 +84,11 @@ pub fn keep_shared(
     }
     let state = continued(&old.state, writer.state(cluster), executions);
     writer.finish_with(new, old.node, &state)?;
-    Ok(SharedHistoryOutcome::Through(state.commit.index))
+    Ok(TruncateAtForkOutcome::Through(state.commit.index))
 }
 
 /// Removes the chunks of an interrupted call. Writing over a link would change the old directory.
-fn remove_chunks(disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> {
+fn remove_chunks(disk: &mut dyn DiskBackend) -> Result<(), OfflineReplicatorLogError> {
     let DiskOpOutcome::Files(files) = disk.execute(&DiskIoOp::List)? else {
         unreachable!("a listing returns files");
     };
@@ -104,14 +104,14 @@ fn remove_chunks(disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> 
 
 /// Returns a writer that continues after the chunks which end at or before `through`.
 fn take_whole_chunks(
-    old: &mut OfflineHistory<'_>,
+    old: &mut OfflineReplicatorLog<'_>,
     new: &mut dyn DiskBackend,
     through: OperationIndex,
     link: &mut dyn FnMut(DataFileName) -> bool,
-) -> Result<HistoryDirectoryWriter, OfflineHistoryError> {
+) -> Result<HistoryDirectoryWriter, OfflineReplicatorLogError> {
     let mut chunks: Vec<_> = old.log.chunks().collect();
     chunks.retain(|chunk| chunk.range.last <= through);
-    let mut end = TimedPosition::from(old.state.base);
+    let mut end = TimestampedLogPosition::from(old.state.base);
     while let Some(last) = chunks.last() {
         if let Some(position) = old.position(last.range.last)? {
             end = position;
@@ -131,11 +131,11 @@ fn take_whole_chunks(
 }
 
 fn take_chunk(
-    old: &mut OfflineHistory<'_>,
+    old: &mut OfflineReplicatorLog<'_>,
     new: &mut dyn DiskBackend,
     chunk: ChunkRange,
     link: &mut dyn FnMut(DataFileName) -> bool,
-) -> Result<(), OfflineHistoryError> {
+) -> Result<(), OfflineReplicatorLogError> {
     let file = file_of(chunk);
     let pending = &old.log.erasures.pending;
     let may_change = pending
@@ -168,9 +168,9 @@ fn take_chunk(
 
 /// The last erasure up to the end of a chunk, or 0. If there is a later one, the chunks have to be read, the newest first.
 fn last_erasure(
-    old: &mut OfflineHistory<'_>,
+    old: &mut OfflineReplicatorLog<'_>,
     through: OperationIndex,
-) -> Result<OperationIndex, OfflineHistoryError> {
+) -> Result<OperationIndex, OfflineReplicatorLogError> {
     if old.log.erasures.last <= through {
         return Ok(old.log.erasures.last);
     }
@@ -195,7 +195,7 @@ fn last_erasure(
 fn continued(
     old: &ReplicatorDurableState,
     mut new: ReplicatorDurableState,
-    executions: ForkExecutionPolicy,
+    executions: RecoveryReexecutionPolicy,
 ) -> ReplicatorDurableState {
     let last = new.commit;
     new.base_continues = old.base_continues;
@@ -206,7 +206,7 @@ fn continued(
     if last.attributes_hash != 0 {
         new.attributes_from = old.attributes_from;
     }
-    if executions == ForkExecutionPolicy::Kept {
+    if executions == RecoveryReexecutionPolicy::Kept {
         let shared = |position: OperationPosition| std::cmp::min_by_key(position, last, |at| at.index);
         new.mark = old.mark.map(shared);
         new.executed = shared(old.executed);

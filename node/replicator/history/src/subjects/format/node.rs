@@ -7,7 +7,7 @@ use raftlog_application::attributes::SUBJECT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::times::LeafTimestamps;
+use super::times::BTreeLeafTimestamps;
 use super::{IndexBlockExtent, IndexFileReadError};
 
 /// A node is full once it, or its block of times, reaches this size.
@@ -33,7 +33,7 @@ pub(super) struct BTreeChildRef {
 pub(super) struct BTreeNodeBuilder {
     pub(super) bytes: Vec<u8>,
     /// Empty unless it is a leaf.
-    pub(super) times: LeafTimestamps,
+    pub(super) times: BTreeLeafTimestamps,
     /// The subject of the last entry.
     pub(super) subject: Vec<u8>,
     /// The lowest and the highest index; `None` while there is no entry.

@@ -7,14 +7,14 @@ use raftlog_time::UnixMicros;
 
 use super::bloom::BloomProbe;
 use super::node::{BTreeNodeReader, NODE_BYTES_MAX, TIMES_BYTES_MAX};
-use super::times::{LENGTH_BYTES, LeafTimestamps};
+use super::times::{BTreeLeafTimestamps, LENGTH_BYTES};
 use super::{
     CHECKSUM_BYTES, FOOTER_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, IndexFileReadError,
     checksum,
 };
 use crate::subjects::filter::SubjectPattern;
 use crate::subjects::page::{LatestSubjectOperation, SubjectListPage};
-use crate::subjects::range::{MatchVisitor, SearchDirection};
+use crate::subjects::range::{LogSearchDirection, SubjectMatchVisitor};
 
 /// A page ends early once it has read this many nodes of a file, and [`NODES_PER_SUBJECT`] for each subject that it may have. That happens
 /// if few subjects have an operation in its range.
@@ -72,7 +72,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
     pub(in crate::subjects) fn search(
         &self,
         pattern: &SubjectPattern,
-        visitor: &mut impl MatchVisitor,
+        visitor: &mut impl SubjectMatchVisitor,
     ) -> Result<(), IndexFileReadError> {
         if pattern.is_prefix || self.may_have(&pattern.text)? {
             self.walk()
@@ -89,7 +89,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
         let mut entries = IndexEntryCursor {
             walk: self.walk(),
             path: Vec::new(),
-            times: LeafTimestamps::default(),
+            times: BTreeLeafTimestamps::default(),
             index: OperationIndex(0),
             time: None,
         };
@@ -110,7 +110,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
     }
 
     /// The times of the leaf at this offset. Damaged times cannot be told from absent times, and the log has them too.
-    fn times(&self, leaf: u64) -> Result<LeafTimestamps, IndexFileReadError> {
+    fn times(&self, leaf: u64) -> Result<BTreeLeafTimestamps, IndexFileReadError> {
         let longest = (TIMES_BYTES_MAX + LENGTH_BYTES) as u64 + CHECKSUM_BYTES;
         let offset = leaf.saturating_sub(longest);
         let mut before = vec![0; usize::try_from(leaf - offset).expect("a few KiB")];
@@ -123,7 +123,7 @@ impl<S: IndexByteSource> IndexFileReader<S> {
             let seed = self.footer.coverage.seed(offset + start as u64);
             (!S::HAS_CHECKSUMS || *found == checksum(content, seed)).then(|| content.to_vec())
         };
-        Ok(LeafTimestamps::new(checked().unwrap_or_default()))
+        Ok(BTreeLeafTimestamps::new(checked().unwrap_or_default()))
     }
 
     fn walk(&self) -> BTreeWalk<'_, S> {
@@ -214,7 +214,7 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
         at: IndexBlockExtent,
         height: u64,
         pattern: &SubjectPattern,
-        visitor: &mut impl MatchVisitor,
+        visitor: &mut impl SubjectMatchVisitor,
     ) -> Result<(), IndexFileReadError> {
         let mut node = self.node(at)?;
         let Some(below) = height.checked_sub(1) else {
@@ -240,7 +240,7 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
             }
         }
         // The nearest operations of a subject come first, and rule out its other children.
-        if visitor.direction() == SearchDirection::Backward {
+        if visitor.direction() == LogSearchDirection::Backward {
             children.reverse();
         }
         for child in children {
@@ -255,7 +255,7 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
 /// Offers the latest operation of each subject of a leaf.
 fn list_leaf(
     mut leaf: BTreeNodeReader,
-    mut times: LeafTimestamps,
+    mut times: BTreeLeafTimestamps,
     page: &mut SubjectListPage,
 ) -> Result<(), IndexFileReadError> {
     let mut subject = Vec::new();
@@ -290,7 +290,7 @@ pub(in crate::subjects) struct IndexEntryCursor<'a, S> {
     /// From the root to the current leaf; empty at the end.
     path: Vec<BTreeNodeReader>,
     /// The times of the current leaf.
-    times: LeafTimestamps,
+    times: BTreeLeafTimestamps,
     index: OperationIndex,
     time: Option<UnixMicros>,
 }

@@ -14,7 +14,7 @@ pub(super) const LENGTH_BYTES: usize = 2;
 
 /// The content of a block, which is either being written or being read. Without content, all times are unknown.
 #[derive(Debug, Default)]
-pub(super) struct LeafTimestamps {
+pub(super) struct BTreeLeafTimestamps {
     pub(super) bytes: Vec<u8>,
     /// The number of bytes that were read.
     consumed: usize,
@@ -22,7 +22,7 @@ pub(super) struct LeafTimestamps {
     previous: u64,
 }
 
-impl LeafTimestamps {
+impl BTreeLeafTimestamps {
     pub(super) fn new(bytes: Vec<u8>) -> Self {
         Self {
             bytes,

@@ -12,14 +12,14 @@ use super::{IndexSearchCase, any_subject, append, filter};
 use crate::subjects::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
-use crate::subjects::range::NearestMatchCollector;
+use crate::subjects::range::NearestSubjectMatchCollector;
 use crate::subjects::table::SubjectMemtable;
-use crate::subjects::{IndexSearchResult, SearchDirection, SearchRange, SubjectFilter};
+use crate::subjects::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
 
 /// A file, and the number of reads.
-pub(super) struct ReadCountingSource<'a>(pub(super) &'a [u8], pub(super) &'a Cell<usize>);
+pub(super) struct ReadCountingIndexFile<'a>(pub(super) &'a [u8], pub(super) &'a Cell<usize>);
 
-impl IndexByteSource for ReadCountingSource<'_> {
+impl IndexByteSource for ReadCountingIndexFile<'_> {
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.1.set(self.1.get() + 1);
         let mut rest = self.0.get(usize::try_from(offset).unwrap()..).unwrap_or_default();
@@ -48,12 +48,12 @@ fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<LogOperation>, Ve
 fn search(
     file: &[u8],
     filter: &SubjectFilter,
-    range: SearchRange,
+    range: LogSearchRange,
     count: usize,
 ) -> Result<(IndexSearchResult, usize), IndexFileReadError> {
     let reads = Cell::new(0);
-    let reader = IndexFileReader::open(ReadCountingSource(file, &reads), file.len() as u64)?;
-    let mut nearest = NearestMatchCollector::new(range, count);
+    let reader = IndexFileReader::open(ReadCountingIndexFile(file, &reads), file.len() as u64)?;
+    let mut nearest = NearestSubjectMatchCollector::new(range, count);
     for pattern in filter.patterns() {
         reader.search(pattern, &mut nearest)?;
     }
@@ -79,18 +79,19 @@ fn a_file_has_the_matches_of_its_log_and_is_read_only_where_they_are() {
     assert!((1..30).contains(&given_up), "{given_up}");
 
     let reads = |subjects: &[&str], prefixes: &[&str], first, direction| {
-        let range = SearchRange::new(OperationIndex(first), OperationIndex(OPERATIONS), direction).unwrap();
+        let range =
+            LogSearchRange::new(OperationIndex(first), OperationIndex(OPERATIONS), direction).unwrap();
         search(&file, &filter(subjects, prefixes).unwrap().unwrap(), range, 10)
             .unwrap()
             .1
     };
     assert!(file.len() > 120 * 4_096);
-    assert!(reads(&["orders/77"], &[], 1, SearchDirection::Forward) <= 6);
-    assert!(reads(&["hot"], &[], OPERATIONS / 2, SearchDirection::Forward) <= 8);
-    assert!(reads(&["hot"], &[], 1, SearchDirection::Backward) <= 8);
-    assert!(reads(&[], &["orders/"], OPERATIONS / 2, SearchDirection::Forward) <= 12);
+    assert!(reads(&["orders/77"], &[], 1, LogSearchDirection::Forward) <= 6);
+    assert!(reads(&["hot"], &[], OPERATIONS / 2, LogSearchDirection::Forward) <= 8);
+    assert!(reads(&["hot"], &[], 1, LogSearchDirection::Backward) <= 8);
+    assert!(reads(&[], &["orders/"], OPERATIONS / 2, LogSearchDirection::Forward) <= 12);
     let absent =
-        (0..1_000).map(|number| reads(&[&format!("new/{number}")], &[], 1, SearchDirection::Backward));
+        (0..1_000).map(|number| reads(&[&format!("new/{number}")], &[], 1, LogSearchDirection::Backward));
     assert!(absent.sum::<usize>() < 1_060);
 }
 
@@ -99,7 +100,12 @@ fn a_damaged_file_is_refused_or_gives_the_right_answer() {
     let random = &mut ChaCha8Rng::seed_from_u64(2);
     let (_, file) = written(250, random);
     let filter = filter(&["hot", "orders/5"], &["long/1"]).unwrap().unwrap();
-    let range = SearchRange::new(OperationIndex(1), OperationIndex(250), SearchDirection::Forward).unwrap();
+    let range = LogSearchRange::new(
+        OperationIndex(1),
+        OperationIndex(250),
+        LogSearchDirection::Forward,
+    )
+    .unwrap();
     let right = search(&file, &filter, range, 512).unwrap().0;
     let mut rejected = 0;
     // All of the root, the filter and the footer, and samples of the leaves.

@@ -15,11 +15,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{IndexSearchCase, any_subject, append, filter};
-use crate::committed::{CommittedLog, LogOrigin, LogReadError};
+use crate::committed::{CommittedLog, LogClusterLineage, LogReadError};
 use crate::reader::OperationReader;
 use crate::subjects::table::MemtableLimits;
 use crate::subjects::{
-    SearchDirection, SearchRange, SubjectIndex, SubjectIndexConfig, SubjectLookupError, files,
+    LogSearchDirection, LogSearchRange, SubjectIndex, SubjectIndexConfig, SubjectLookupError, files,
 };
 
 const LIMITS: MemtableLimits = MemtableLimits {
@@ -193,8 +193,8 @@ impl CommittedLog for MockCommittedLog {
         }
     }
 
-    fn origin(&self) -> LogOrigin {
-        LogOrigin {
+    fn origin(&self) -> LogClusterLineage {
+        LogClusterLineage {
             cluster: None,
             parent: None,
             is_known: false,
@@ -450,7 +450,7 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
             index.look_up(&unused, last).await,
             Err(SubjectLookupError::TimedOut)
         );
-        let range = SearchRange::new(OperationIndex(2_000), last, SearchDirection::Forward).unwrap();
+        let range = LogSearchRange::new(OperationIndex(2_000), last, LogSearchDirection::Forward).unwrap();
         let found = index
             .search(&filter(&["hot"], &[]).unwrap().unwrap(), range, 1)
             .await;

@@ -12,7 +12,7 @@ use raftlog_time::UnixMicros;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::format::ReadCountingSource;
+use super::format::ReadCountingIndexFile;
 use super::lifetimes::{MockLogState, SubjectIndexFixture, run_process, subjects};
 use super::{any_subject, append};
 use crate::committed::LogReadError;
@@ -31,7 +31,7 @@ async fn page(
             .list_subjects(
                 request,
                 to,
-                crate::reader::HashVisibility::Shown,
+                crate::reader::LogHashVisibility::Shown,
                 raftlog_net::budget::ClientFairnessKey::default(),
             )
             .await
@@ -186,7 +186,7 @@ fn file(subjects: u64, hot: u64, has_times: bool) -> Vec<u8> {
 /// A page of 100 subjects, and the number of blocks that were read for it.
 fn read(file: &[u8], after: &str, from: u64, to: u64) -> (SubjectListPage, usize) {
     let reads = Cell::new(0);
-    let reader = IndexFileReader::open(ReadCountingSource(file, &reads), file.len() as u64).unwrap();
+    let reader = IndexFileReader::open(ReadCountingIndexFile(file, &reads), file.len() as u64).unwrap();
     let mut page = SubjectListPage::new("", after, 100, OperationIndex(from)..=OperationIndex(to));
     reader.list(&mut page).unwrap();
     (page, reads.get() - 1)

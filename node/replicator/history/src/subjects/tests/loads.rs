@@ -12,9 +12,10 @@ use rand_chacha::ChaCha8Rng;
 use super::filter;
 use super::lifetimes::{SubjectIndexFixture, run_process};
 use crate::committed::LogReadError;
-use crate::reader::LoadExtent::{self, All, First, Last};
+use crate::reader::SubjectReadLimit::{self, All, First, Last};
 use crate::reader::{
-    HashVisibility, LoadOutcome, OperationReader, ReadBudgetLane, SubjectLoad, to_logged_operation,
+    LoadOutcome, LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadRequest,
+    to_logged_operation,
 };
 
 const LAST: u64 = 600;
@@ -42,8 +43,8 @@ fn with_log(test: impl AsyncFnOnce(&SubjectIndexFixture, &OperationReader)) {
     });
 }
 
-fn load(subjects: &[&str], from: u64, to: u64, extent: LoadExtent) -> SubjectLoad {
-    SubjectLoad {
+fn load(subjects: &[&str], from: u64, to: u64, extent: SubjectReadLimit) -> SubjectReadRequest {
+    SubjectReadRequest {
         filter: filter(subjects, &[]).unwrap().unwrap(),
         from: OperationIndex(from),
         to: OperationIndex(to),
@@ -53,11 +54,11 @@ fn load(subjects: &[&str], from: u64, to: u64, extent: LoadExtent) -> SubjectLoa
 
 async fn outcome(
     reader: &OperationReader,
-    load: SubjectLoad,
-    hashes: HashVisibility,
+    load: SubjectReadRequest,
+    hashes: LogHashVisibility,
 ) -> Result<LoadOutcome, LogReadError> {
     reader
-        .load(&[load], hashes, ReadBudgetLane::CatchUp)
+        .load(&[load], hashes, ReadMemoryBudgetClass::CatchUp)
         .await
         .outcomes
         .remove(0)
@@ -77,7 +78,7 @@ fn decoded(outcome: Result<LoadOutcome, LogReadError>) -> (Vec<LoggedOperation>,
     )
 }
 
-async fn operation_of_b(reader: &OperationReader, hashes: HashVisibility) -> LoggedOperation {
+async fn operation_of_b(reader: &OperationReader, hashes: LogHashVisibility) -> LoggedOperation {
     decoded(outcome(reader, load(&["b"], 1, LAST, All), hashes).await)
         .0
         .remove(0)
@@ -99,12 +100,12 @@ fn a_load_returns_the_same_operations_from_the_log_and_from_the_cache() {
             expected.retain(|operation| indexes.contains(&operation.index.0));
             let expected = (expected.into_iter().map(to_logged_operation).collect(), through);
             assert_eq!(
-                decoded(outcome(reader, load.clone(), HashVisibility::Shown).await),
+                decoded(outcome(reader, load.clone(), LogHashVisibility::Shown).await),
                 expected
             );
             let reads = process.log.lock().unwrap().reads;
             assert_eq!(
-                decoded(outcome(reader, load, HashVisibility::Shown).await),
+                decoded(outcome(reader, load, LogHashVisibility::Shown).await),
                 expected
             );
             assert_eq!(process.log.lock().unwrap().reads, reads);
@@ -116,13 +117,16 @@ fn a_load_returns_the_same_operations_from_the_log_and_from_the_cache() {
 fn cached_hashes_reach_only_the_clients_that_may_see_them() {
     with_log(async |_, reader| {
         for hashes in [
-            HashVisibility::Hidden,
-            HashVisibility::Shown,
-            HashVisibility::Hidden,
+            LogHashVisibility::Hidden,
+            LogHashVisibility::Shown,
+            LogHashVisibility::Hidden,
         ] {
             let operation = operation_of_b(reader, hashes).await;
-            assert_eq!(operation.running_hash == 0, hashes == HashVisibility::Hidden);
-            assert_eq!(operation.attributes_hash == 0, hashes == HashVisibility::Hidden);
+            assert_eq!(operation.running_hash == 0, hashes == LogHashVisibility::Hidden);
+            assert_eq!(
+                operation.attributes_hash == 0,
+                hashes == LogHashVisibility::Hidden
+            );
         }
     });
 }
@@ -130,10 +134,10 @@ fn cached_hashes_reach_only_the_clients_that_may_see_them() {
 #[test]
 fn the_cache_returns_no_erased_data() {
     with_log(async |process, reader| {
-        assert!(!operation_of_b(reader, HashVisibility::Shown).await.erased);
+        assert!(!operation_of_b(reader, LogHashVisibility::Shown).await.erased);
         process.log.lock().unwrap().operations[6].erase();
         process.log.lock().unwrap().last_erasure = OperationIndex(LAST);
-        assert!(operation_of_b(reader, HashVisibility::Shown).await.erased);
+        assert!(operation_of_b(reader, LogHashVisibility::Shown).await.erased);
     });
 }
 
@@ -141,17 +145,18 @@ fn the_cache_returns_no_erased_data() {
 fn nothing_is_cached_during_an_audit() {
     with_log(async |process, reader| {
         process.log.lock().unwrap().is_auditing = true;
-        assert!(!operation_of_b(reader, HashVisibility::Shown).await.erased);
+        assert!(!operation_of_b(reader, LogHashVisibility::Shown).await.erased);
         process.log.lock().unwrap().operations[6].erase();
         process.log.lock().unwrap().is_auditing = false;
-        assert!(operation_of_b(reader, HashVisibility::Shown).await.erased);
+        assert!(operation_of_b(reader, LogHashVisibility::Shown).await.erased);
     });
 }
 
 #[test]
 fn dropped_operations_fail_the_loads_that_need_them_although_they_are_cached() {
     with_log(async |process, reader| {
-        let of_a = async |extent| outcome(reader, load(&["a"], 1, LAST, extent), HashVisibility::Shown).await;
+        let of_a =
+            async |extent| outcome(reader, load(&["a"], 1, LAST, extent), LogHashVisibility::Shown).await;
         assert_eq!(decoded(of_a(All).await).0.len(), OF_A.len());
         process.drop_through(2);
         for extent in [All, First(1), Last(4)] {
@@ -171,7 +176,7 @@ fn long_and_large_loads_are_left_to_streams_and_a_call_stays_within_its_share() 
         process.log.lock().unwrap().operations[6].data = vec![0; 220 << 10].into();
         let loads = ["long", "a", "b", "b", "b", "b", "b", "b"].map(|subject| load(&[subject], 1, LAST, All));
         let loaded = reader
-            .load(&loads, HashVisibility::Shown, ReadBudgetLane::CatchUp)
+            .load(&loads, LogHashVisibility::Shown, ReadMemoryBudgetClass::CatchUp)
             .await;
         let is_loaded =
             |outcome: Result<LoadOutcome, LogReadError>| outcome.unwrap() != LoadOutcome::NeedsStream;
@@ -185,11 +190,11 @@ fn long_and_large_loads_are_left_to_streams_and_a_call_stays_within_its_share() 
 #[test]
 fn a_hanging_fetch_does_not_keep_a_cached_load_from_returning() {
     with_log(async |process, reader| {
-        let of_b = operation_of_b(reader, HashVisibility::Shown).await;
+        let of_b = operation_of_b(reader, LogHashVisibility::Shown).await;
         process.log.lock().unwrap().delay = Duration::from_hours(1);
         let loads = ["a", "b"].map(|subject| load(&[subject], 1, LAST, All));
         let mut loaded = reader
-            .load(&loads, HashVisibility::Shown, ReadBudgetLane::CatchUp)
+            .load(&loads, LogHashVisibility::Shown, ReadMemoryBudgetClass::CatchUp)
             .await;
         assert_eq!(decoded(loaded.outcomes.remove(1)).0, [of_b]);
         assert_eq!(loaded.outcomes.remove(0).unwrap(), LoadOutcome::NeedsStream);

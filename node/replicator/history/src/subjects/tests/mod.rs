@@ -13,8 +13,8 @@ use raftlog_time::UnixMicros;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::filter::InvalidFilter;
-use super::{IndexSearchResult, SearchDirection, SearchRange, SubjectFilter};
+use super::filter::InvalidSubjectFilter;
+use super::{IndexSearchResult, LogSearchDirection, LogSearchRange, SubjectFilter};
 
 /// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
 fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
@@ -43,7 +43,7 @@ fn any_subject(random: &mut ChaCha8Rng) -> String {
     }
 }
 
-fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<SubjectFilter>, InvalidFilter> {
+fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<SubjectFilter>, InvalidSubjectFilter> {
     let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
     SubjectFilter::new(&owned(subjects), &owned(prefixes))
 }
@@ -53,7 +53,7 @@ fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<SubjectFilter>,
 struct IndexSearchCase {
     subjects: Vec<String>,
     prefixes: Vec<String>,
-    range: SearchRange,
+    range: LogSearchRange,
     count: usize,
 }
 
@@ -77,11 +77,12 @@ impl IndexSearchCase {
             })
         });
         ends.sort();
-        let direction = [SearchDirection::Forward, SearchDirection::Backward][random.random_range(0..2)];
+        let direction =
+            [LogSearchDirection::Forward, LogSearchDirection::Backward][random.random_range(0..2)];
         Self {
             subjects,
             prefixes,
-            range: SearchRange::new(ends[0], ends[1], direction).unwrap(),
+            range: LogSearchRange::new(ends[0], ends[1], direction).unwrap(),
             count: [1, 10, 512][random.random_range(0..3)],
         }
     }
@@ -111,7 +112,7 @@ impl IndexSearchCase {
             assert_eq!(filter.matches(subject.as_bytes()), matches, "{self:?}: {subject}");
             expected.extend(matches.then_some(index));
         }
-        if self.range.direction == SearchDirection::Backward {
+        if self.range.direction == LogSearchDirection::Backward {
             expected.reverse();
         }
         assert_eq!(*indexes, expected, "{self:?}");
@@ -124,9 +125,12 @@ impl IndexSearchCase {
 fn filters_have_limits() {
     assert_eq!(filter(&[], &[]), Ok(None));
     assert!(filter(&["a"; 32], &["$"; 32]).is_ok());
-    assert_eq!(filter(&["a"; 32], &["b"; 33]), Err(InvalidFilter::TooMany(65)));
-    assert_eq!(filter(&["a"], &[""]), Err(InvalidFilter::Empty));
+    assert_eq!(
+        filter(&["a"; 32], &["b"; 33]),
+        Err(InvalidSubjectFilter::TooMany(65))
+    );
+    assert_eq!(filter(&["a"], &[""]), Err(InvalidSubjectFilter::Empty));
     for text in ["a\n", &"a".repeat(257)] {
-        assert!(matches!(filter(&[text], &[]), Err(InvalidFilter::Text(_))));
+        assert!(matches!(filter(&[text], &[]), Err(InvalidSubjectFilter::Text(_))));
     }
 }
