@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::api;
-use crate::controller::observe::watches::{KubeWatchMonitor, WatchMetrics};
+use crate::controller::observe::watches::{KubeWatchMetrics, KubeWatchMonitor};
 use crate::controller::report::metrics::OperatorMetrics;
 use crate::controller::{self, ControllerConfig};
 use crate::crd::status::ClusterImages;
@@ -28,7 +28,7 @@ pub(crate) async fn run(flags: OperatorFlags, logging: &LoggingHandle) -> anyhow
     // Several providers are linked, so the default provider has to be selected.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let metrics = OperatorMetrics::default();
-    let watch_metrics = WatchMetrics::default();
+    let watch_metrics = KubeWatchMetrics::default();
     let mut registry = Registry::default();
     metrics.register(&mut registry);
     watch_metrics.register(&mut registry);
@@ -142,16 +142,16 @@ fn serve_http(
     let connections = ConnectionLimiter::new(listener::connections_max(listener::raise_descriptor_limit()));
     connections.register(&mut registry);
     let bound = http::bind("--http-listen", flags.http_listen)?;
-    let probe = OperatorProbe { registry, leadership };
+    let probe = OperatorMonitoringEndpoints { registry, leadership };
     Ok(http::serve(connections.bound("http", bound), Arc::new(probe)))
 }
 
-struct OperatorProbe {
+struct OperatorMonitoringEndpoints {
     registry: Registry,
     leadership: Arc<OperatorLeadership>,
 }
 
-impl HealthProbe for OperatorProbe {
+impl HealthProbe for OperatorMonitoringEndpoints {
     fn ready(&self) -> ProbeResult {
         self.leadership.readiness(Instant::now())
     }
@@ -178,9 +178,9 @@ mod tests {
     use crate::controller::observe::listener::{KubeWatchListener, NamespacedName};
     use crate::resources::KubeObjectKind;
 
-    struct NoopWatchListener;
+    struct NoopKubeWatchListener;
 
-    impl KubeWatchListener for NoopWatchListener {
+    impl KubeWatchListener for NoopKubeWatchListener {
         fn spec_changed(&self, _: NamespacedName) {}
         fn object_changed(&self, _: NamespacedName) {}
         fn all_changed(&self) {}
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(response(), (true, "ready: waiting for the Lease".into()));
         leadership.is_leader.store(true, Ordering::Relaxed);
         assert_eq!(response(), (false, "not ready: no watch has started yet".into()));
-        let listener: Arc<dyn KubeWatchListener> = Arc::new(NoopWatchListener);
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(NoopKubeWatchListener);
         let watch = leadership
             .watches
             .add(&KubeObjectKind::Service.api(), None, &listener);

@@ -12,7 +12,7 @@ const TRUSTED_MAX: usize = 8;
 
 /// A CA, and the certificate that it signs for nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CertificateSet {
+pub struct CaAndNodeCertificates {
     /// The CA that signs.
     pub current: Option<CertificateWithKey>,
     /// The CA that will sign once it is trusted.
@@ -24,7 +24,7 @@ pub struct CertificateSet {
 }
 
 /// The inputs of a rotation step, besides the current set.
-pub struct RotationInputs<'a> {
+pub struct CertificateRotationInputs<'a> {
     /// The name of CA and certificate.
     pub name: &'a str,
     /// The use of the certificate.
@@ -45,7 +45,7 @@ pub struct RotationInputs<'a> {
     pub is_used: &'a dyn Fn(&CertificateWithKey) -> bool,
 }
 
-impl RotationInputs<'_> {
+impl CertificateRotationInputs<'_> {
     fn is_due(&self, certified: &CertificateWithKey, age: UnixSeconds) -> bool {
         let on_demand = self
             .renew_before
@@ -58,9 +58,9 @@ impl RotationInputs<'_> {
     }
 }
 
-impl CertificateSet {
+impl CaAndNodeCertificates {
     /// The next set. It equals the present set if there is nothing to do.
-    pub fn advance(&self, facts: &RotationInputs<'_>) -> anyhow::Result<Self> {
+    pub fn advance(&self, facts: &CertificateRotationInputs<'_>) -> anyhow::Result<Self> {
         let mut set = self.clone();
         set.advance_cas(facts)?;
         set.advance_certificate(facts)?;
@@ -68,7 +68,7 @@ impl CertificateSet {
         Ok(set)
     }
 
-    fn advance_cas(&mut self, facts: &RotationInputs<'_>) -> anyhow::Result<()> {
+    fn advance_cas(&mut self, facts: &CertificateRotationInputs<'_>) -> anyhow::Result<()> {
         let is_first = self.trusted.is_empty() && self.certificate.is_none();
         if is_first && self.current.is_none() && self.next.is_none() {
             self.current = Some(facts.new_ca()?);
@@ -87,7 +87,7 @@ impl CertificateSet {
         Ok(())
     }
 
-    fn advance_certificate(&mut self, facts: &RotationInputs<'_>) -> anyhow::Result<()> {
+    fn advance_certificate(&mut self, facts: &CertificateRotationInputs<'_>) -> anyhow::Result<()> {
         // If no node can verify the present certificate, the next CA signs early: a certificate that only some nodes trust is better than
         // none.
         let substitute = self.next.as_ref().filter(|_| !self.is_verifiable(facts.now));
@@ -120,7 +120,7 @@ impl CertificateSet {
         certificate.is_some_and(|certificate| cas.any(|ca| certificate.is_signed_by(ca, now)))
     }
 
-    fn advance_trust(&mut self, facts: &RotationInputs<'_>) {
+    fn advance_trust(&mut self, facts: &CertificateRotationInputs<'_>) {
         let own = || [&self.current, &self.next].into_iter().flatten();
         let is_own = |trusted: &String| own().any(|own| own.certificate() == trusted);
         let is_signed = |certificate: &&CertificateWithKey| {
@@ -165,8 +165,8 @@ mod tests {
     use super::*;
 
     /// A cluster whose nodes trust and use what a test says.
-    struct RotationFixture {
-        set: CertificateSet,
+    struct CertificateRotationFixture {
+        set: CaAndNodeCertificates,
         now: UnixSeconds,
         names: Vec<String>,
         renew_before: Option<UnixSeconds>,
@@ -175,10 +175,10 @@ mod tests {
         uses: bool,
     }
 
-    impl RotationFixture {
+    impl CertificateRotationFixture {
         fn new() -> Self {
             let mut world = Self {
-                set: CertificateSet::default(),
+                set: CaAndNodeCertificates::default(),
                 now: NOW,
                 names: vec!["*.demo-peers.shop.svc".into()],
                 renew_before: None,
@@ -192,7 +192,7 @@ mod tests {
 
         /// Advances by a step; returns whether CAs, trust or certificate changed.
         fn advance(&mut self) -> (bool, bool, bool) {
-            let facts = RotationInputs {
+            let facts = CertificateRotationInputs {
                 name: "demo",
                 purpose: CertificatePurpose::Member,
                 names: &self.names,
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_new_cluster_has_everything_at_once_and_nothing_changes_for_a_year() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         assert!(world.works() && world.set.next.is_none());
         assert_eq!(world.set.trusted.len(), 1);
         assert!(world.set.expires() >= Some(NOW + 10 * YEAR));
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn the_next_ca_signs_once_it_is_trusted() {
         for on_demand in [false, true] {
-            let mut world = RotationFixture::new();
+            let mut world = CertificateRotationFixture::new();
             let first = world.set.clone();
             world.trusts = false;
             world.uses = false;
@@ -277,7 +277,7 @@ mod tests {
     /// Nodes cannot know a CA that was created in the same moment.
     #[test]
     fn a_ca_is_published_before_it_signs() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.now = NOW + YEAR;
         world.advance();
         assert!(world.set.next.is_some());
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_lost_ca_is_replaced_while_its_certificate_stays_in_use() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         let certificate = world.set.certificate.clone();
         world.trusts = false;
         world.uses = false;
@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_lost_certificate_and_lost_trust_are_replaced_at_once() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.trusts = false;
         world.set.certificate = None;
         assert_eq!(world.advance(), (false, false, true));
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_for_another_name() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.names.push("raft.example.com".into());
         assert_eq!(world.advance(), (false, false, true));
         world.names.pop();
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_request_for_later_waits_for_its_time() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.renew_before = Some(NOW + 100);
         assert_eq!(world.advance(), UNCHANGED);
         world.now = NOW + 100;
@@ -341,7 +341,7 @@ mod tests {
 
     #[test]
     fn repeated_losses_do_not_grow_the_list_of_trusted_cas_for_ever() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.trusts = false;
         world.uses = false;
         for _ in 0..12 {
@@ -355,7 +355,7 @@ mod tests {
 
     #[test]
     fn an_unverifiable_certificate_is_replaced_at_once() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.trusts = false;
         world.uses = false;
         world.set.current = None;
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_ahead_causes_a_single_renewal() {
-        let mut world = RotationFixture::new();
+        let mut world = CertificateRotationFixture::new();
         world.issued_since = Some(NOW + 600);
         assert_eq!(world.advance(), (false, false, true));
         assert!(world.works());

@@ -9,5 +9,5 @@ pub mod mode;
 pub mod trust;
 
 pub use certificate::{CertificateWithKey, UnixSeconds};
-pub use certificate_set::CertificateSet;
+pub use certificate_set::CaAndNodeCertificates;
 pub use trust::{MemberTlsState, NodeTlsReport};

@@ -85,19 +85,19 @@ mod tests {
 
     /// The state of a node in a test.
     #[derive(Debug, Clone, Copy, PartialEq)]
-    enum TestNodeState {
+    enum TestNodeTlsState {
         Stopped,
         Unresponsive,
         Reports(TlsMode),
     }
 
-    fn members(nodes: &[TestNodeState]) -> Vec<MemberTlsState> {
-        let member = |&node: &TestNodeState| MemberTlsState {
+    fn members(nodes: &[TestNodeTlsState]) -> Vec<MemberTlsState> {
+        let member = |&node: &TestNodeTlsState| MemberTlsState {
             votes: true,
-            runs: node != TestNodeState::Stopped,
-            responds: matches!(node, TestNodeState::Reports(_)),
+            runs: node != TestNodeTlsState::Stopped,
+            responds: matches!(node, TestNodeTlsState::Reports(_)),
             tls: match node {
-                TestNodeState::Reports(peers) => Some(NodeTlsReport {
+                TestNodeTlsState::Reports(peers) => Some(NodeTlsReport {
                     peers,
                     ..NodeTlsReport::default()
                 }),
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_cluster_takes_a_step_after_all_running_members_confirm_the_previous_step() {
-        let on = TestNodeState::Reports;
+        let on = TestNodeTlsState::Reports;
         for (current, target, modes, expected) in [
             (Off, Require, [on(Off), on(Off), on(Off)], Allow),
             (Allow, Require, [on(Allow), on(Allow), on(Allow)], Prefer),
@@ -124,19 +124,19 @@ mod tests {
             (
                 Allow,
                 Require,
-                [on(Allow), TestNodeState::Unresponsive, on(Allow)],
+                [on(Allow), TestNodeTlsState::Unresponsive, on(Allow)],
                 Allow,
             ),
             (
                 Allow,
                 Require,
-                [on(Allow), TestNodeState::Stopped, on(Allow)],
+                [on(Allow), TestNodeTlsState::Stopped, on(Allow)],
                 Prefer,
             ),
             (
                 Allow,
                 Require,
-                [on(Allow), TestNodeState::Stopped, TestNodeState::Stopped],
+                [on(Allow), TestNodeTlsState::Stopped, TestNodeTlsState::Stopped],
                 Allow,
             ),
             // A node returned to an earlier version.
@@ -150,10 +150,10 @@ mod tests {
 
     #[test]
     fn a_node_of_an_earlier_version_confirms_nothing() {
-        let mut all = members(&[TestNodeState::Reports(Off); 3]);
+        let mut all = members(&[TestNodeTlsState::Reports(Off); 3]);
         all[1].tls = None;
         assert_eq!(next(Off, Require, &all, true), Off);
-        let mut all = members(&[TestNodeState::Reports(Prefer); 3]);
+        let mut all = members(&[TestNodeTlsState::Reports(Prefer); 3]);
         all[1].tls = None;
         assert_eq!(
             next(Prefer, Require, &all, true),
@@ -175,18 +175,21 @@ mod tests {
             (vec![new, new, old], Require),
             (vec![], Require),
         ] {
-            let mut all = members(&vec![TestNodeState::Reports(Require); nodes.len()]);
+            let mut all = members(&vec![TestNodeTlsState::Reports(Require); nodes.len()]);
             for (member, mode) in all.iter_mut().zip(&nodes) {
                 member.tls = member.tls.take().filter(|_| mode.is_some());
             }
-            all.extend(members(&[TestNodeState::Stopped, TestNodeState::Unresponsive]));
+            all.extend(members(&[
+                TestNodeTlsState::Stopped,
+                TestNodeTlsState::Unresponsive,
+            ]));
             assert_eq!(next(Require, Require, &all, true), expected, "{nodes:?}");
         }
     }
 
     #[test]
     fn peers_depend_on_certificates_only_once_no_pod_can_lose_them() {
-        let on = |mode| members(&[TestNodeState::Reports(mode); 3]);
+        let on = |mode| members(&[TestNodeTlsState::Reports(mode); 3]);
         assert_eq!(next(Off, Require, &on(Off), false), Allow);
         assert_eq!(next(Allow, Require, &on(Allow), false), Allow);
         assert_eq!(next(Prefer, Require, &on(Prefer), false), Prefer);

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::apply::applier::merge;
 use super::observe::cache::{KubeObjectCache, PAGE, typed};
-use super::report::metrics::{OperatorMetrics, StepErrorLabel, StepLabel};
+use super::report::metrics::{OperatorMetrics, ReconcileStepErrorLabel, ReconcileStepLabel};
 use crate::api::call;
 use crate::resources::tls::CA;
 
@@ -87,10 +87,13 @@ async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &OperatorM
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
     let change = json!({"metadata": {"uid": copy.uid()}, "data": {CA: cas}});
     let Err(error) = call(api.patch(&name, &merge(), &Patch::Merge(&change))).await else {
-        metrics.steps.get_or_create(&StepLabel { step: STEP }).inc();
+        metrics
+            .steps
+            .get_or_create(&ReconcileStepLabel { step: STEP })
+            .inc();
         return true;
     };
-    let labels = StepErrorLabel {
+    let labels = ReconcileStepErrorLabel {
         step: STEP,
         reason: "CopyFailed",
     };

@@ -18,7 +18,7 @@ use super::view::stateful_set::{PodTemplateOrigin, StatefulSetView};
 use crate::crd::RaftCluster;
 use crate::crd::status::{ClusterImages, MemberStatus};
 use crate::resources::feature_levels::KnownFeatureLevels;
-use crate::resources::pod_defaults::PodDefaults;
+use crate::resources::pod_defaults::PodDefaultsVersion;
 use crate::resources::record::{ClusterFormationRecord, OperatorClusterRecord};
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::tests::{cluster, images};
@@ -37,7 +37,7 @@ pub(crate) fn first_record() -> OperatorClusterRecord {
     OperatorClusterRecord {
         default_images: images(),
         ignored_restart: Some(String::new()),
-        pod_defaults: Some(PodDefaults::LATEST),
+        pod_defaults: Some(PodDefaultsVersion::LATEST),
         ..OperatorClusterRecord::default()
     }
 }
@@ -93,7 +93,7 @@ impl RaftClusterFixture {
             has_class_changed: false,
             restore: None,
             peer_tls: None,
-            pod_defaults: Some(PodDefaults::LATEST),
+            pod_defaults: Some(PodDefaultsVersion::LATEST),
             feature_levels: KnownFeatureLevels::default(),
         };
         for node in 1..=replicas {
@@ -139,7 +139,7 @@ impl RaftClusterFixture {
             revision: pod::revision(&self.template()).map(str::to_owned),
             home: crate::resources::home::of_template(&self.template()),
             images: pod::images_of(&self.template()),
-            pod_defaults: PodDefaults::LATEST,
+            pod_defaults: PodDefaultsVersion::LATEST,
             has_certificates: has_certificates(&self.template()),
             restarted_at: None,
             claims: Some(ClaimTemplate {

@@ -27,13 +27,13 @@ pub struct AccessSpec {
     /// Require.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
-    pub prefix_rules: Vec<PrefixRuleSpec>,
+    pub prefix_rules: Vec<PrefixAccessRuleSpec>,
 }
 
 /// Permissions of one client for some subjects.
 // It has a list of its own, because an older CRD would remove a new field from a rule, and leave that rule unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PrefixRuleSpec {
+pub struct PrefixAccessRuleSpec {
     /// The client.
     pub who: ClientIdentitySpec,
     /// Its permissions: submit, read or consume.

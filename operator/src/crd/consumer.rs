@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::duration::{DurationText, default_range};
 use super::executor::{
-    ATTEMPT_TIMEOUT, HttpExecutorSpec, IdempotencyKeyFormatSpec, RetrySpec, URL, attempt_timeout,
+    ATTEMPT_TIMEOUT, ExecutorRetrySpec, HttpExecutorSpec, IdempotencyKeyFormatSpec, URL, attempt_timeout,
 };
 use super::request_fields::with_request_fields;
 use super::resources::ComputeResources;
@@ -119,7 +119,7 @@ pub struct RaftConsumerSpec {
     pub delay: Option<String>,
 
     /// The endpoint, and the requests to it.
-    pub http: ConsumerHttp,
+    pub http: ConsumerHttpDeliverySpec,
 
     /// The number of pods, which share the queues. 0 pauses the delivery.
     #[serde(default = "replicas")]
@@ -252,7 +252,7 @@ with_request_fields! {
         "http must have exactly one of url and urlSecretName: write for example url: http://billing/hook"
     ))]
     #[serde(rename_all = "camelCase")]
-    pub struct ConsumerHttp {
+    pub struct ConsumerHttpDeliverySpec {
         /// The endpoint, such as `http://billing/hook`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[schemars(with = "String", length(min = 8, max = 2_048))]
@@ -296,7 +296,7 @@ with_request_fields! {
     }
 }
 
-impl ConsumerHttp {
+impl ConsumerHttpDeliverySpec {
     /// The executor http that sends the same requests.
     pub fn requests(&self) -> HttpExecutorSpec {
         let same = self.clone();
@@ -311,7 +311,7 @@ impl ConsumerHttp {
             parallel: same.parallel,
             batch: same.batch,
             timeout: same.timeout,
-            retry: RetrySpec::default(),
+            retry: ExecutorRetrySpec::default(),
         }
     }
 }

@@ -23,20 +23,20 @@ use super::state_machine::StateMachineSpec;
 pub struct ExecutorSpec {
     /// Prints each operation to the replicator's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "LogExecutorSpec")]
-    pub log: Option<LogExecutorSpec>,
+    #[schemars(with = "StdoutExecutorSpec")]
+    pub log: Option<StdoutExecutorSpec>,
     /// Counts each operation as executed, and prints none: for an event store. Replicators of version 0.2.0 refuse to start with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "NoneExecutorSpec")]
-    pub none: Option<NoneExecutorSpec>,
+    #[schemars(with = "NoopExecutorSpec")]
+    pub none: Option<NoopExecutorSpec>,
     /// Sends each operation to an HTTP endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "HttpExecutorSpec")]
     pub http: Option<HttpExecutorSpec>,
     /// Runs a command in the replicator's container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "ExecExecutorSpec")]
-    pub exec: Option<ExecExecutorSpec>,
+    #[schemars(with = "SubprocessExecutorSpec")]
+    pub exec: Option<SubprocessExecutorSpec>,
     /// Applies each operation to a state machine in a container of your own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "StateMachineSpec")]
@@ -45,11 +45,11 @@ pub struct ExecutorSpec {
 
 /// Prints each operation to the replicator's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LogExecutorSpec {}
+pub struct StdoutExecutorSpec {}
 
 /// Counts each operation as executed, and prints none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct NoneExecutorSpec {}
+pub struct NoopExecutorSpec {}
 
 with_request_fields! {
     /// Sends operations to an endpoint, by default in order and each by a POST request of its own: the body is the operation, and the header
@@ -72,7 +72,7 @@ with_request_fields! {
         pub timeout: DurationText,
         /// How failed attempts are retried.
         #[serde(default)]
-        pub retry: RetrySpec,
+        pub retry: ExecutorRetrySpec,
     }
 
     descriptions {
@@ -111,7 +111,7 @@ pub enum IdempotencyKeyFormatSpec {
     "replicator.executor.exec.batch needs mode Lines, as the command otherwise gets one operation: set mode, or remove batch"
 ))]
 #[serde(rename_all = "camelCase")]
-pub struct ExecExecutorSpec {
+pub struct SubprocessExecutorSpec {
     /// The executable and its arguments. No shell interprets them.
     #[schemars(length(min = 1, max = 64), inner(length(max = bounds::ARGUMENT_MAX)))]
     #[x_kube(
@@ -144,7 +144,7 @@ pub struct ExecExecutorSpec {
     pub timeout: DurationText,
     /// How failed attempts are retried.
     #[serde(default)]
-    pub retry: RetrySpec,
+    pub retry: ExecutorRetrySpec,
 }
 
 /// A rule for a command. The replicator gets it in a variable, as JSON with two quotes and a comma for each argument.
@@ -188,20 +188,20 @@ impl ExecMode {
     "retry.parkAfter and retry.parkedMax need retry.onFailure Park: set that, or remove them"
 ))]
 #[serde(rename_all = "camelCase")]
-pub struct RetrySpec {
+pub struct ExecutorRetrySpec {
     /// The maximum number of attempts; then onFailure applies. Without it, attempts are unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_attempts: Option<i32>,
     /// The pause between two attempts.
     #[serde(default)]
-    pub backoff: BackoffSpec,
+    pub backoff: ExecutorBackoffSpec,
     /// The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
     /// 404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until `raftctl executor resume`
     /// or a restart of the replicator. Skip records the operation next to the replicator's data and continues with the next operation. Park
     /// keeps it, with the later operations of its subject, for `raftctl parked retry`, and continues with other subjects.
     #[serde(default)]
-    pub on_failure: FailurePolicySpec,
+    pub on_failure: ExecutorFailurePolicySpec,
     /// With Park: the number of failed attempts after which an operation is parked if another subject succeeds; 5 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "i32", range(min = 1, max = 1_000_000))]
@@ -224,29 +224,29 @@ pub struct RetrySpec {
     "retry.backoff.min may not be above max, nor max above 60m: lower min or raise max"
 ))]
 #[serde(rename_all = "camelCase")]
-pub struct BackoffSpec {
+pub struct ExecutorBackoffSpec {
     /// The first pause; 100ms by default.
-    #[serde(default = "BackoffSpec::min")]
+    #[serde(default = "ExecutorBackoffSpec::min")]
     pub min: DurationText,
     /// The longest pause; 30s by default.
-    #[serde(default = "BackoffSpec::max")]
+    #[serde(default = "ExecutorBackoffSpec::max")]
     pub max: DurationText,
 }
 
-default_range!(BackoffSpec, "100ms", "30s");
+default_range!(ExecutorBackoffSpec, "100ms", "30s");
 
 /// The handling of an operation that cannot be executed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum FailurePolicySpec {
+pub enum ExecutorFailurePolicySpec {
     #[default]
     Stop,
     Skip,
     Park,
 }
 
-impl FailurePolicySpec {
+impl ExecutorFailurePolicySpec {
     /// The value of the replicator's flag.
     pub fn name(self) -> &'static str {
         match self {

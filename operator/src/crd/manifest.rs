@@ -45,7 +45,7 @@ fn complete(crd: &mut Value) {
             json!({"type": "object", "properties": {"name": {"type": "string", "maxLength": 253}}});
         deprecate_newer_fields(&mut schema["spec"]);
         bounds::fill_in(&mut schema["spec"]);
-        remove_defaults_of_parts(&mut schema["spec"], EnclosingMergeStrategy::Granular);
+        remove_defaults_of_parts(&mut schema["spec"], ParentSchemaMergeStrategy::Granular);
         schema["status"]["default"] = json!({"observedGeneration": 0});
     }
 }
@@ -67,18 +67,18 @@ fn deprecate_newer_fields(schema: &mut Value) {
 
 /// Whether any map or list that encloses a schema is atomic.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum EnclosingMergeStrategy {
+enum ParentSchemaMergeStrategy {
     Granular,
     Atomic,
 }
 
 /// Removes the defaults within atomic maps and lists. The API server compares these as a whole: with defaults in them, `kubectl apply
 /// --server-side` conflicts with an earlier `kubectl apply` of the same manifest.
-fn remove_defaults_of_parts(schema: &mut Value, within: EnclosingMergeStrategy) {
+fn remove_defaults_of_parts(schema: &mut Value, within: ParentSchemaMergeStrategy) {
     let Some(schema) = schema.as_object_mut() else {
         return;
     };
-    if within == EnclosingMergeStrategy::Atomic {
+    if within == ParentSchemaMergeStrategy::Atomic {
         schema.remove("default");
     }
     let kinds = ["x-kubernetes-map-type", "x-kubernetes-list-type"];
@@ -86,7 +86,7 @@ fn remove_defaults_of_parts(schema: &mut Value, within: EnclosingMergeStrategy) 
         .iter()
         .any(|kind| schema.get(*kind).is_some_and(|kind| kind == "atomic"));
     let within = if is_atomic {
-        EnclosingMergeStrategy::Atomic
+        ParentSchemaMergeStrategy::Atomic
     } else {
         within
     };

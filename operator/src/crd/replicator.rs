@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::duration::DurationText;
-use super::executor::{ExecutorSpec, LogExecutorSpec};
+use super::executor::{ExecutorSpec, StdoutExecutorSpec};
 
 /// How committed operations are executed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -25,18 +25,18 @@ pub struct ReplicatorSpec {
     /// everyNode executes operations at every replicator. leader executes them only at the leader's replicator, so that an endpoint is not
     /// called by every node.
     #[serde(default)]
-    pub execute_on: ExecuteOnSpec,
+    pub execute_on: ExecutingReplicatorsSpec,
     /// How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
     /// Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
-    #[serde(default, skip_serializing_if = "HistorySpec::is_empty")]
-    pub retention: HistorySpec,
+    #[serde(default, skip_serializing_if = "HistoryRetentionSpec::is_empty")]
+    pub retention: HistoryRetentionSpec,
 }
 
 impl ReplicatorSpec {
     /// The executor of the spec, or the default executor.
     pub fn executor(&self) -> ExecutorSpec {
         self.executor.clone().unwrap_or_else(|| ExecutorSpec {
-            log: Some(LogExecutorSpec {}),
+            log: Some(StdoutExecutorSpec {}),
             ..ExecutorSpec::default()
         })
     }
@@ -47,13 +47,13 @@ impl ReplicatorSpec {
 #[serde(rename_all = "camelCase")]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum ExecuteOnSpec {
+pub enum ExecutingReplicatorsSpec {
     #[default]
     EveryNode,
     Leader,
 }
 
-impl ExecuteOnSpec {
+impl ExecutingReplicatorsSpec {
     /// The value of the replicator's flag.
     pub fn name(self) -> &'static str {
         match self {
@@ -71,7 +71,7 @@ impl ExecuteOnSpec {
     "replicator.retention.all keeps every operation, and cannot be combined with a limit: remove operations, age and bytes"
 ))]
 #[serde(rename_all = "camelCase")]
-pub struct HistorySpec {
+pub struct HistoryRetentionSpec {
     /// Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
     /// Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -96,7 +96,7 @@ pub struct HistorySpec {
     pub bytes: Option<String>,
 }
 
-impl HistorySpec {
+impl HistoryRetentionSpec {
     /// Whether no operation is dropped.
     pub fn keeps_all(&self) -> bool {
         self.all == Some(true)

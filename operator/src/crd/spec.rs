@@ -240,7 +240,7 @@ pub struct RaftClusterSpec {
 
     /// Format and level of the logs of nodes and replicators.
     #[serde(default)]
-    pub log: LogSpec,
+    pub log: LoggingSpec,
 
     /// While this is true, the operator changes nothing but the status.
     #[serde(default)]
@@ -404,7 +404,7 @@ pub struct StorageSpec {
     pub replace_lost_after: Option<DurationText>,
     /// Whether volumes are retained.
     #[serde(default)]
-    pub retention: RetentionSpec,
+    pub retention: VolumeRetentionSpec,
 }
 
 impl StorageSpec {
@@ -420,7 +420,7 @@ impl Default for StorageSpec {
             max_size: None,
             storage_class_name: None,
             replace_lost_after: None,
-            retention: RetentionSpec::default(),
+            retention: VolumeRetentionSpec::default(),
         }
     }
 }
@@ -428,16 +428,16 @@ impl Default for StorageSpec {
 /// Whether volumes are retained.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct RetentionSpec {
+pub struct VolumeRetentionSpec {
     /// Whether volumes are retained when the RaftCluster is deleted. A new RaftCluster of the same name adopts retained volumes.
-    #[serde(default = "RetentionSpec::when_deleted")]
+    #[serde(default = "VolumeRetentionSpec::when_deleted")]
     pub when_deleted: VolumeRetentionPolicy,
     /// Whether volumes of removed members are retained when the RaftCluster is scaled down.
-    #[serde(default = "RetentionSpec::when_scaled")]
+    #[serde(default = "VolumeRetentionSpec::when_scaled")]
     pub when_scaled: VolumeRetentionPolicy,
 }
 
-impl RetentionSpec {
+impl VolumeRetentionSpec {
     fn when_deleted() -> VolumeRetentionPolicy {
         VolumeRetentionPolicy::Retain
     }
@@ -447,7 +447,7 @@ impl RetentionSpec {
     }
 }
 
-impl Default for RetentionSpec {
+impl Default for VolumeRetentionSpec {
     fn default() -> Self {
         Self {
             when_deleted: Self::when_deleted(),
@@ -687,23 +687,23 @@ pub struct NetworkPolicySpec {
 
 /// Format and level of the logs of nodes and replicators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LogSpec {
+pub struct LoggingSpec {
     /// The format of log lines. json writes one object per line.
     #[serde(default)]
     pub format: LogFormat,
     /// A level, or a filter in the format of the variable `RUST_LOG`.
-    #[serde(default = "LogSpec::level")]
+    #[serde(default = "LoggingSpec::level")]
     #[schemars(length(min = 1, max = 256))]
     pub level: String,
 }
 
-impl LogSpec {
+impl LoggingSpec {
     fn level() -> String {
         "info".into()
     }
 }
 
-impl Default for LogSpec {
+impl Default for LoggingSpec {
     fn default() -> Self {
         Self {
             format: LogFormat::default(),

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::names;
 use crate::crd::RaftCluster;
-use crate::crd::access::{AccessRuleSpec, ClientIdentitySpec, PermissionSpec, PrefixRuleSpec};
+use crate::crd::access::{AccessRuleSpec, ClientIdentitySpec, PermissionSpec, PrefixAccessRuleSpec};
 use crate::crd::tls::ClientTlsSpec;
 
 /// The feature level from which files have the permission `consume`, and rules with prefixes. Earlier versions reject such a file, and until the cluster has this
@@ -93,7 +93,7 @@ fn rules(cluster: &RaftCluster) -> impl Iterator<Item = AccessRuleSpec> {
     unlimited.cloned().chain(limited)
 }
 
-fn prefix_rules(cluster: &RaftCluster) -> &[PrefixRuleSpec] {
+fn prefix_rules(cluster: &RaftCluster) -> &[PrefixAccessRuleSpec] {
     let access = cluster.spec.access.as_ref();
     access.map_or(&[], |access| &access.prefix_rules)
 }

@@ -3,9 +3,9 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::client_pod::ClientWorkload;
+use super::client_pod::ClientPodWorkload;
 use super::container::variable;
-use super::meta::{ACCOUNT, WorkloadComponent, digest, metadata, selector};
+use super::meta::{ACCOUNT, KubeAppComponent, digest, metadata, selector};
 use super::names::{self, ARCHIVE_PORT};
 use super::requests::DefaultResources;
 use super::{DesiredKubeObject, KubeObjectKind, access, bootstrap, extras, service_account};
@@ -24,7 +24,7 @@ pub fn all(cluster: &RaftCluster, images: &ClusterImages) -> [DesiredKubeObject;
     let name = names::archive(&cluster.name_any());
     let absent = |kind| DesiredKubeObject::new(kind, name.clone(), None);
     let account = if cluster.spec.archive.is_some() || bootstrap::origin(cluster).is_some() {
-        service_account::annotated(cluster, WorkloadComponent::Archive, &name)
+        service_account::annotated(cluster, KubeAppComponent::Archive, &name)
     } else {
         absent(KubeObjectKind::ServiceAccount)
     };
@@ -47,11 +47,11 @@ fn service(cluster: &RaftCluster, name: &str) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(cluster, WorkloadComponent::Archive, name),
+        "metadata": metadata(cluster, KubeAppComponent::Archive, name),
         "spec": {
             "type": "ClusterIP",
             "publishNotReadyAddresses": true,
-            "selector": selector(cluster, WorkloadComponent::Archive),
+            "selector": selector(cluster, KubeAppComponent::Archive),
             "ports": [{"name": "http", "port": ARCHIVE_PORT, "targetPort": ARCHIVE_PORT, "protocol": "TCP"}],
         },
     });
@@ -84,8 +84,8 @@ fn deployment(
     // Images before 0.4.0 ignore the variable. They would reject a flag.
     let erase_after = (!archive.erase_after.is_empty())
         .then(|| variable("RAFTCTL_ARCHIVE_ERASE_AFTER", &archive.erase_after));
-    let client = ClientWorkload {
-        component: WorkloadComponent::Archive,
+    let client = ClientPodWorkload {
+        component: KubeAppComponent::Archive,
         account: name.clone(),
         has_token: access::needs_token(cluster, &access::ARCHIVER),
         // They may have the CA of an S3 store.

@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::container::{container_security, variable};
-use super::meta::{WorkloadComponent, metadata, pod_metadata, selector};
+use super::meta::{KubeAppComponent, metadata, pod_metadata, selector};
 use super::names::{self, CLIENT_PORT, PODS_MAX, REPLICATOR_PORT};
 use super::placement::PodPlacement;
 use super::pod::{pod_security, pull_secrets};
@@ -40,8 +40,8 @@ pub(super) fn access_variables() -> [Value; 2] {
 
 /// A workload that runs a binary of the node image as a client of the cluster.
 #[derive(Debug)]
-pub(super) struct ClientWorkload {
-    pub(super) component: WorkloadComponent,
+pub(super) struct ClientPodWorkload {
+    pub(super) component: KubeAppComponent,
     /// The name of its Deployment.
     pub(super) name: String,
     /// The ServiceAccount that access rules name.
@@ -56,7 +56,7 @@ pub(super) struct ClientWorkload {
     pub(super) container: Value,
 }
 
-impl ClientWorkload {
+impl ClientPodWorkload {
     /// A Deployment of one pod. It ends before its successor starts, because two test clients would submit each number twice.
     pub(super) fn deployment(self, cluster: &RaftCluster, images: &ClusterImages) -> DesiredKubeObject {
         let labels = selector(cluster, self.component);

@@ -3,9 +3,9 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::client_pod::ClientWorkload;
+use super::client_pod::ClientPodWorkload;
 use super::container::variable;
-use super::meta::{WorkloadComponent, metadata, selector};
+use super::meta::{KubeAppComponent, metadata, selector};
 use super::names::{self, CONSOLE_PORT};
 use super::requests::DefaultResources;
 use super::{DesiredKubeObject, KubeObjectKind, access, service_account, tls};
@@ -33,7 +33,7 @@ pub fn all(cluster: &RaftCluster, images: &ClusterImages) -> [DesiredKubeObject;
         return kinds.map(|kind| DesiredKubeObject::new(kind, name.clone(), None));
     }
     [
-        service_account::for_component(cluster, WorkloadComponent::Console, &name),
+        service_account::for_component(cluster, KubeAppComponent::Console, &name),
         service(cluster, &name),
         deployment(cluster, images, name),
     ]
@@ -43,10 +43,10 @@ fn service(cluster: &RaftCluster, name: &str) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(cluster, WorkloadComponent::Console, name),
+        "metadata": metadata(cluster, KubeAppComponent::Console, name),
         "spec": {
             "type": "ClusterIP",
-            "selector": selector(cluster, WorkloadComponent::Console),
+            "selector": selector(cluster, KubeAppComponent::Console),
             "ports": [{"name": "http", "port": CONSOLE_PORT, "targetPort": CONSOLE_PORT, "protocol": "TCP"}],
         },
     });
@@ -59,8 +59,8 @@ fn deployment(cluster: &RaftCluster, images: &ClusterImages, name: String) -> De
         "httpGet": {"path": "/", "port": CONSOLE_PORT, "httpHeaders": [{"name": "Host", "value": "localhost"}]},
         "timeoutSeconds": 5,
     });
-    let client = ClientWorkload {
-        component: WorkloadComponent::Console,
+    let client = ClientPodWorkload {
+        component: KubeAppComponent::Console,
         account: name.clone(),
         has_token: access::needs_token(cluster, &[PermissionSpec::Read]),
         volumes: rejection(cluster).into_iter().collect(),

@@ -12,7 +12,7 @@ use super::container::{container_security, variable};
 use super::executor::{
     OptionalCliFlag, escape_variables, request_files, request_flags, request_sources, to_arguments,
 };
-use super::meta::{REVISION, WorkloadComponent, digest, metadata, selector, template_metadata};
+use super::meta::{KubeAppComponent, REVISION, digest, metadata, selector, template_metadata};
 use super::names::{self, CLIENT_PORT, CONSUMER_PORT};
 use super::placement::PodPlacement;
 use super::tls::CA;
@@ -84,7 +84,7 @@ pub fn config_map(consumer: &RaftConsumer, connection: &WorkerTransport) -> Desi
     let body = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": metadata(consumer, WorkloadComponent::Consumer, &name),
+        "metadata": metadata(consumer, KubeAppComponent::Consumer, &name),
         "data": {CA: cas},
     });
     DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))
@@ -98,12 +98,12 @@ pub fn deployment(
     image: &str,
 ) -> (DesiredKubeObject, String) {
     let name = names::consumer(&consumer.name_any());
-    let labels = selector(consumer, WorkloadComponent::Consumer);
+    let labels = selector(consumer, KubeAppComponent::Consumer);
     let pod = pod(consumer, connection, image);
     let spec = &consumer.spec;
     let mut pod_metadata = template_metadata(
         consumer,
-        WorkloadComponent::Consumer,
+        KubeAppComponent::Consumer,
         spec.pod_labels.clone(),
         &spec.pod_annotations,
     );
@@ -118,7 +118,7 @@ pub fn deployment(
     let body = json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
-        "metadata": metadata(consumer, WorkloadComponent::Consumer, &name),
+        "metadata": metadata(consumer, KubeAppComponent::Consumer, &name),
         "spec": {
             "replicas": consumer.spec.replicas,
             "revisionHistoryLimit": 2,
@@ -162,7 +162,7 @@ fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Va
             "topologyKey": "kubernetes.io/hostname",
             "maxSkew": 1,
             "whenUnsatisfiable": "ScheduleAnyway",
-            "labelSelector": {"matchLabels": selector(consumer, WorkloadComponent::Consumer)},
+            "labelSelector": {"matchLabels": selector(consumer, KubeAppComponent::Consumer)},
         }],
         "volumes": volumes,
         "containers": [{

@@ -3,7 +3,7 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::meta::{WorkloadComponent, metadata, selector};
+use super::meta::{KubeAppComponent, metadata, selector};
 use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
 
@@ -28,10 +28,10 @@ pub fn build(cluster: &RaftCluster) -> DesiredKubeObject {
         json!({
             "apiVersion": "policy/v1",
             "kind": "PodDisruptionBudget",
-            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+            "metadata": metadata(cluster, KubeAppComponent::Node, &name),
             "spec": {
                 "maxUnavailable": 1,
-                "selector": {"matchLabels": selector(cluster, WorkloadComponent::Node)},
+                "selector": {"matchLabels": selector(cluster, KubeAppComponent::Node)},
                 "unhealthyPodEvictionPolicy": UNHEALTHY_POD_EVICTION_POLICY,
             },
         })

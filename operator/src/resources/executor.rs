@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::container::{flag_bytes, variable};
 use super::state_machine;
 use crate::crd::duration::DurationText;
-use crate::crd::executor::{ExecutorSpec, HttpExecutorSpec, IdempotencyKeyFormatSpec, RetrySpec};
-use crate::crd::replicator::{ExecuteOnSpec, HistorySpec, ReplicatorSpec};
+use crate::crd::executor::{ExecutorRetrySpec, ExecutorSpec, HttpExecutorSpec, IdempotencyKeyFormatSpec};
+use crate::crd::replicator::{ExecutingReplicatorsSpec, HistoryRetentionSpec, ReplicatorSpec};
 
 /// The volume with the files of the executor http, and its mount path.
 const HTTP_VOLUME: &str = "http-executor";
@@ -27,7 +27,7 @@ const CA: &str = "ca.crt";
 /// With an archive, replicators hold operations for an outage of a day, within the limit in bytes.
 pub(super) fn environment(spec: &ReplicatorSpec, has_archive: bool) -> Vec<Value> {
     let mut environment = executor_variables(&spec.executor());
-    if spec.execute_on != ExecuteOnSpec::default() {
+    if spec.execute_on != ExecutingReplicatorsSpec::default() {
         environment.push(variable("REPLICATOR_EXECUTE_ON", spec.execute_on.name()));
     }
     let mut retention = spec.retention.clone();
@@ -110,7 +110,11 @@ pub(super) fn to_arguments(flags: impl IntoIterator<Item = OptionalCliFlag>) -> 
 /// The name of a flag, and its value if the spec has one.
 pub(super) type OptionalCliFlag = (&'static str, Option<String>);
 
-fn delivery_flags(parallel: Option<i32>, batch: Option<i32>, retry: &RetrySpec) -> [OptionalCliFlag; 4] {
+fn delivery_flags(
+    parallel: Option<i32>,
+    batch: Option<i32>,
+    retry: &ExecutorRetrySpec,
+) -> [OptionalCliFlag; 4] {
     let number = |number: Option<i32>| number.map(|number| number.to_string());
     [
         ("parallel", number(parallel)),
@@ -183,7 +187,7 @@ pub(super) fn request_sources(http: &HttpExecutorSpec) -> Vec<String> {
     .collect()
 }
 
-fn attempt_variables(timeout: &DurationText, retry: &RetrySpec) -> Vec<Value> {
+fn attempt_variables(timeout: &DurationText, retry: &ExecutorRetrySpec) -> Vec<Value> {
     let backoff = format!("{}..{}", retry.backoff.min, retry.backoff.max);
     let mut environment = vec![
         variable("REPLICATOR_ATTEMPT_TIMEOUT", timeout.as_str()),
@@ -196,7 +200,7 @@ fn attempt_variables(timeout: &DurationText, retry: &RetrySpec) -> Vec<Value> {
     environment
 }
 
-fn history_variables(history: &HistorySpec) -> Vec<Value> {
+fn history_variables(history: &HistoryRetentionSpec) -> Vec<Value> {
     let operations = history.operations.map(|operations| operations.to_string());
     let age = history.age.as_ref().map(|age| age.as_str().to_owned());
     let bytes = history.bytes.as_deref().map(flag_bytes);

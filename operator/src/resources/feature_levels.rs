@@ -12,14 +12,14 @@ const IMAGES_MAX: usize = 16;
 
 /// A container whose image has a feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MemberContainer {
+pub enum MemberContainerKind {
     /// The node.
     Node,
     /// The replicator.
     Replicator,
 }
 
-impl MemberContainer {
+impl MemberContainerKind {
     /// Both.
     pub const ALL: [Self; 2] = [Self::Node, Self::Replicator];
 
@@ -66,24 +66,24 @@ impl KnownFeatureLevels {
         *self == Self::default()
     }
 
-    fn known(&self, container: MemberContainer) -> &[ImageFeatureLevel] {
+    fn known(&self, container: MemberContainerKind) -> &[ImageFeatureLevel] {
         match container {
-            MemberContainer::Node => &self.nodes,
-            MemberContainer::Replicator => &self.replicators,
+            MemberContainerKind::Node => &self.nodes,
+            MemberContainerKind::Replicator => &self.replicators,
         }
     }
 
     /// The highest level that an image supports, if it has run in this cluster.
-    pub fn of(&self, container: MemberContainer, image: &str) -> Option<u32> {
+    pub fn of(&self, container: MemberContainerKind, image: &str) -> Option<u32> {
         let known = self.known(container).iter().find(|known| known.image == image);
         known.map(|known| known.level)
     }
 
     /// Remembers the highest level of an image. It replaces an earlier level, as a tag can move.
-    pub fn record(&mut self, container: MemberContainer, image: &str, level: u32) {
+    pub fn record(&mut self, container: MemberContainerKind, image: &str, level: u32) {
         let all = match container {
-            MemberContainer::Node => &mut self.nodes,
-            MemberContainer::Replicator => &mut self.replicators,
+            MemberContainerKind::Node => &mut self.nodes,
+            MemberContainerKind::Replicator => &mut self.replicators,
         };
         if let Some(known) = all.iter_mut().find(|known| known.image == image) {
             known.level = level;
@@ -95,7 +95,7 @@ impl KnownFeatureLevels {
     }
 
     /// Whether an image supports the cluster's level; none if that is unknown.
-    pub fn supports(&self, container: MemberContainer, image: &str) -> Option<bool> {
+    pub fn supports(&self, container: MemberContainerKind, image: &str) -> Option<bool> {
         if self.level <= FIRST {
             return Some(true);
         }
@@ -104,7 +104,7 @@ impl KnownFeatureLevels {
 
     /// One of these images that is not known to support the cluster's level.
     pub fn unverified_image<'a>(&self, images: &'a ClusterImages) -> Option<&'a str> {
-        let mut all = MemberContainer::ALL.into_iter();
+        let mut all = MemberContainerKind::ALL.into_iter();
         let container =
             all.find(|container| self.supports(*container, container.image(images)) != Some(true));
         container.map(|container| container.image(images))
@@ -113,7 +113,7 @@ impl KnownFeatureLevels {
     /// An image that supports the cluster's level: the first such of `preferred`, or else the newest.
     pub fn supporting<'a>(
         &'a self,
-        container: MemberContainer,
+        container: MemberContainerKind,
         preferred: impl IntoIterator<Item = &'a ClusterImages>,
     ) -> Option<&'a str> {
         let preferred = preferred.into_iter().map(|images| container.image(images));
@@ -132,10 +132,10 @@ mod tests {
     fn the_number_of_remembered_images_is_limited() {
         let mut levels = KnownFeatureLevels::default();
         for number in 0..=IMAGES_MAX {
-            levels.record(MemberContainer::Node, &format!("node:{number}"), 3);
+            levels.record(MemberContainerKind::Node, &format!("node:{number}"), 3);
         }
         assert_eq!(levels.nodes.len(), IMAGES_MAX);
-        assert_eq!(levels.of(MemberContainer::Node, "node:0"), None);
-        assert_eq!(levels.of(MemberContainer::Node, "node:1"), Some(3));
+        assert_eq!(levels.of(MemberContainerKind::Node, "node:0"), None);
+        assert_eq!(levels.of(MemberContainerKind::Node, "node:1"), Some(3));
     }
 }

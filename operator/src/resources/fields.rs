@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::meta::{WorkloadComponent, digest, metadata};
+use super::meta::{KubeAppComponent, digest, metadata};
 use super::record::BootstrapRestoreReport;
 use super::{DesiredKubeObject, KubeObjectKind, names};
 use crate::crd::RaftCluster;
@@ -19,7 +19,7 @@ const KEY: &str = "fields.json";
 /// The record. Fields are named by their path below `spec`, with dots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct SpecFieldRecord {
+pub struct SpecFieldPresenceRecord {
     /// The generation of the spec that had the fields of `present`.
     pub generation: i64,
     /// Fields that some CRD lacks, each with the digest that the spec would have without it.
@@ -36,7 +36,7 @@ pub struct SpecFieldRecord {
     pub restored: Option<BootstrapRestoreReport>,
 }
 
-impl SpecFieldRecord {
+impl SpecFieldPresenceRecord {
     /// Parses the ConfigMap; none if it is corrupt.
     pub fn parse(config_map: &Value) -> Option<Self> {
         serde_json::from_str(config_map.get("data")?.get(KEY)?.as_str()?).ok()
@@ -61,7 +61,7 @@ impl SpecFieldRecord {
         let body = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+            "metadata": metadata(cluster, KubeAppComponent::Node, &name),
             "data": {KEY: json!(self).to_string()},
         });
         DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))

@@ -52,7 +52,7 @@ pub const ACCOUNT: &str = "raftlog.io/service-account";
 
 /// The component that an object belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WorkloadComponent {
+pub enum KubeAppComponent {
     /// Pods of nodes, and the objects that they need.
     Node,
     /// The test client.
@@ -65,7 +65,7 @@ pub enum WorkloadComponent {
     Consumer,
 }
 
-impl WorkloadComponent {
+impl KubeAppComponent {
     /// The value of the label [`COMPONENT`].
     pub fn name(self) -> &'static str {
         match self {
@@ -79,7 +79,7 @@ impl WorkloadComponent {
 }
 
 /// Labels that select pods. They must never change: selectors are immutable.
-pub fn selector(owner: &impl Resource, component: WorkloadComponent) -> BTreeMap<String, String> {
+pub fn selector(owner: &impl Resource, component: KubeAppComponent) -> BTreeMap<String, String> {
     [
         (NAME, "raft-log-replicator"),
         (INSTANCE, &owner.name_any()),
@@ -92,13 +92,13 @@ pub fn selector(owner: &impl Resource, component: WorkloadComponent) -> BTreeMap
 }
 
 /// Metadata of a pod template: the labels that select it, and for nodes and the archiver the labels and annotations of the spec.
-pub fn pod_metadata(cluster: &RaftCluster, component: WorkloadComponent) -> Value {
+pub fn pod_metadata(cluster: &RaftCluster, component: KubeAppComponent) -> Value {
     let mut labels = cluster.spec.pod_labels.clone();
     match component {
-        WorkloadComponent::Node => {}
+        KubeAppComponent::Node => {}
         // Anti-affinity works both ways: with such a label, the archiver would need a Kubernetes node of its own.
-        WorkloadComponent::Archive => labels.retain(|key, _| !separates_nodes(cluster, key)),
-        WorkloadComponent::Client | WorkloadComponent::Console | WorkloadComponent::Consumer => {
+        KubeAppComponent::Archive => labels.retain(|key, _| !separates_nodes(cluster, key)),
+        KubeAppComponent::Client | KubeAppComponent::Console | KubeAppComponent::Consumer => {
             return json!({"labels": selector(cluster, component)});
         }
     }
@@ -109,7 +109,7 @@ pub fn pod_metadata(cluster: &RaftCluster, component: WorkloadComponent) -> Valu
 /// component at a Service or a NetworkPolicy.
 pub(super) fn template_metadata(
     owner: &impl Resource,
-    component: WorkloadComponent,
+    component: KubeAppComponent,
     mut labels: BTreeMap<String, String>,
     annotations: &BTreeMap<String, String>,
 ) -> Value {
@@ -145,7 +145,7 @@ fn separates_nodes(cluster: &RaftCluster, key: &str) -> bool {
 }
 
 /// The labels that select pods, in the form of `kubectl --selector`.
-pub fn selector_text(owner: &impl Resource, component: WorkloadComponent) -> String {
+pub fn selector_text(owner: &impl Resource, component: KubeAppComponent) -> String {
     let pairs: Vec<String> = selector(owner, component)
         .into_iter()
         .map(|(key, value)| format!("{key}={value}"))
@@ -191,7 +191,7 @@ pub fn may_be_inherited(key: &str) -> bool {
 }
 
 /// Metadata of an object that the RaftCluster or RaftConsumer controls.
-pub fn metadata(owner: &impl Resource<DynamicType = ()>, component: WorkloadComponent, name: &str) -> Value {
+pub fn metadata(owner: &impl Resource<DynamicType = ()>, component: KubeAppComponent, name: &str) -> Value {
     let mut labels = inherited(owner);
     labels.extend(selector(owner, component));
     json!({

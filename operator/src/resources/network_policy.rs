@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::access::anonymous;
-use super::meta::{MANAGER, WorkloadComponent, metadata, selector};
+use super::meta::{KubeAppComponent, MANAGER, metadata, selector};
 use super::names::{CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT};
 use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
@@ -20,19 +20,19 @@ const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 /// operator that runs outside of Kubernetes has no namespace, and no policy can admit it.
 pub fn build(cluster: &RaftCluster, operator_namespace: Option<&str>) -> DesiredKubeObject {
     let name = cluster.name_any();
-    let pods = selector(cluster, WorkloadComponent::Node);
+    let pods = selector(cluster, KubeAppComponent::Node);
     let mut peers = vec![json!({"podSelector": {"matchLabels": pods}})];
     peers.extend(operator_namespace.map(operator));
     if cluster.spec.archive.is_some() {
         // Nodes serve snapshots at the port for peers.
-        peers.push(json!({"podSelector": {"matchLabels": selector(cluster, WorkloadComponent::Archive)}}));
+        peers.push(json!({"podSelector": {"matchLabels": selector(cluster, KubeAppComponent::Archive)}}));
     }
     let mut ingress = match client_namespaces(cluster) {
         None => vec![
             json!({"ports": ports(&[CLIENT_PORT, REPLICATOR_PORT, NODE_HTTP_PORT, REPLICATOR_HTTP_PORT])}),
         ],
         Some(namespaces) => {
-            let own = [WorkloadComponent::Client, WorkloadComponent::Console];
+            let own = [KubeAppComponent::Client, KubeAppComponent::Console];
             let mut clients = peers.clone();
             clients.extend(
                 own.map(|component| json!({"podSelector": {"matchLabels": selector(cluster, component)}})),
@@ -53,7 +53,7 @@ pub fn build(cluster: &RaftCluster, operator_namespace: Option<&str>) -> Desired
         json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "NetworkPolicy",
-            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+            "metadata": metadata(cluster, KubeAppComponent::Node, &name),
             "spec": {
                 "podSelector": {"matchLabels": pods},
                 "policyTypes": ["Ingress"],

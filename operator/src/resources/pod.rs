@@ -4,12 +4,12 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Map, Value, json};
 
 use super::container::{RUN, container_security, flag_bytes, variable};
-use super::meta::{REVISION, WorkloadComponent, digest, pod_metadata, selector};
+use super::meta::{KubeAppComponent, REVISION, digest, pod_metadata, selector};
 use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
 };
 use super::placement::PodPlacement;
-use super::pod_defaults::PodDefaults;
+use super::pod_defaults::PodDefaultsVersion;
 use super::requests::{self, ResourceRequests};
 use super::stopping::{grace_seconds, replicator_lingers_seconds, state_machine_grace_seconds};
 use super::{bootstrap, executor, extras, http_api, state_machine, tls};
@@ -33,7 +33,7 @@ const REPLICATOR_RETAIN_ALL: &str = "REPLICATOR_RETAIN_ALL";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinnedPodSettings {
     /// The defaults that the cluster was created with.
-    pub defaults: PodDefaults,
+    pub defaults: PodDefaultsVersion,
     /// Whether its pods read certificates.
     pub certificates: bool,
     /// The stage of the restore, which decides whether pods have its container.
@@ -46,7 +46,7 @@ pub struct PinnedPodSettings {
 
 impl PinnedPodSettings {
     fn listen(self) -> &'static str {
-        if self.defaults >= PodDefaults::SECOND {
+        if self.defaults >= PodDefaultsVersion::SECOND {
             "[::]"
         } else {
             "0.0.0.0"
@@ -56,22 +56,22 @@ impl PinnedPodSettings {
 
 /// The template of all pods. It does not depend on the number of replicas.
 pub fn template(cluster: &RaftCluster, images: &ClusterImages) -> Value {
-    default_template(cluster, images, PodDefaults::LATEST)
+    default_template(cluster, images, PodDefaultsVersion::LATEST)
 }
 
 /// The template with the defaults of the first release.
 #[cfg(test)]
 pub fn first_template(cluster: &RaftCluster, images: &ClusterImages) -> Value {
-    default_template(cluster, images, PodDefaults::FIRST)
+    default_template(cluster, images, PodDefaultsVersion::FIRST)
 }
 
-fn default_template(cluster: &RaftCluster, images: &ClusterImages, defaults: PodDefaults) -> Value {
+fn default_template(cluster: &RaftCluster, images: &ClusterImages, defaults: PodDefaultsVersion) -> Value {
     let kept = PinnedPodSettings {
         defaults,
         certificates: tls::is_wanted(cluster),
         restore: bootstrap::RestoreContainerStage::Due,
-        http_api: defaults != PodDefaults::FIRST,
-        ends_retain_all: defaults != PodDefaults::FIRST,
+        http_api: defaults != PodDefaultsVersion::FIRST,
+        ends_retain_all: defaults != PodDefaultsVersion::FIRST,
     };
     template_with(cluster, images, kept)
 }
@@ -79,7 +79,7 @@ fn default_template(cluster: &RaftCluster, images: &ClusterImages, defaults: Pod
 /// The template with these properties.
 pub fn template_with(cluster: &RaftCluster, images: &ClusterImages, kept: PinnedPodSettings) -> Value {
     let mut template = json!({
-        "metadata": pod_metadata(cluster, WorkloadComponent::Node),
+        "metadata": pod_metadata(cluster, KubeAppComponent::Node),
         "spec": pod(cluster, images, kept),
     });
     let revision = digest(&template);
@@ -112,7 +112,7 @@ pub fn images_of(template: &Value) -> ClusterImages {
 fn pod(cluster: &RaftCluster, images: &ClusterImages, kept: PinnedPodSettings) -> Value {
     let spec = &cluster.spec;
     let or_none = |requests: ResourceRequests| {
-        if kept.defaults >= PodDefaults::SECOND {
+        if kept.defaults >= PodDefaultsVersion::SECOND {
             requests
         } else {
             requests::NONE
@@ -200,7 +200,7 @@ fn spread(cluster: &RaftCluster) -> Value {
             "maxSkew": 1,
             "whenUnsatisfiable": "ScheduleAnyway",
             "nodeTaintsPolicy": "Honor",
-            "labelSelector": {"matchLabels": selector(cluster, WorkloadComponent::Node)},
+            "labelSelector": {"matchLabels": selector(cluster, KubeAppComponent::Node)},
         })
     };
     json!([

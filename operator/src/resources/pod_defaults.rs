@@ -8,9 +8,9 @@ pub const ANNOTATION: &str = "raftlog.io/pod-defaults";
 
 /// A generation of defaults. It is a number, so that the value of a later operator survives a downgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PodDefaults(u32);
+pub struct PodDefaultsVersion(u32);
 
-impl PodDefaults {
+impl PodDefaultsVersion {
     /// No requests for resources, and IPv4 only.
     pub const FIRST: Self = Self(1);
     /// Requests for resources, and both IP versions.
@@ -74,15 +74,15 @@ mod tests {
             let first = first_template(&cluster, &images);
             let second = template(&cluster, &images);
             for (template, annotations, expected) in [
-                (&first, json!(null), PodDefaults::FIRST),
-                (&second, json!({}), PodDefaults::SECOND),
-                (&second, json!({ANNOTATION: "x"}), PodDefaults::SECOND),
-                (&second, json!({ANNOTATION: "1"}), PodDefaults::FIRST),
-                (&first, json!({ANNOTATION: "3"}), PodDefaults(3)),
+                (&first, json!(null), PodDefaultsVersion::FIRST),
+                (&second, json!({}), PodDefaultsVersion::SECOND),
+                (&second, json!({ANNOTATION: "x"}), PodDefaultsVersion::SECOND),
+                (&second, json!({ANNOTATION: "1"}), PodDefaultsVersion::FIRST),
+                (&first, json!({ANNOTATION: "3"}), PodDefaultsVersion(3)),
             ] {
                 let body = json!({"metadata": {"annotations": annotations}, "spec": {"template": template}});
                 assert_eq!(
-                    PodDefaults::of_stateful_set(&body),
+                    PodDefaultsVersion::of_stateful_set(&body),
                     expected,
                     "{spec}: {annotations}"
                 );

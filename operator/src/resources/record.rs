@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::feature_levels::KnownFeatureLevels;
-use super::meta::{WorkloadComponent, metadata};
-use super::pod_defaults::PodDefaults;
+use super::meta::{KubeAppComponent, metadata};
+use super::pod_defaults::PodDefaultsVersion;
 use super::{DesiredKubeObject, KubeObjectKind, names};
 use crate::crd::RaftCluster;
 use crate::crd::status::ClusterImages;
@@ -71,7 +71,7 @@ pub struct OperatorClusterRecord {
     pub peer_tls: Option<TlsMode>,
     /// The defaults of pods, for times without a StatefulSet; none in records of released operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pod_defaults: Option<PodDefaults>,
+    pub pod_defaults: Option<PodDefaultsVersion>,
     /// The feature levels of the cluster and of its images.
     #[serde(default, skip_serializing_if = "KnownFeatureLevels::is_empty")]
     pub feature_levels: KnownFeatureLevels,
@@ -150,7 +150,7 @@ impl OperatorClusterRecord {
         let mut body = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+            "metadata": metadata(cluster, KubeAppComponent::Node, &name),
             "data": {KEY: json!(self).to_string()},
         });
         if self.is_restored {
@@ -162,7 +162,7 @@ impl OperatorClusterRecord {
 
 #[cfg(test)]
 mod tests {
-    use super::super::feature_levels::MemberContainer;
+    use super::super::feature_levels::MemberContainerKind;
     use super::super::tests::cluster;
     use super::*;
 
@@ -170,7 +170,7 @@ mod tests {
     fn a_record_is_parsed_as_it_was_written() {
         let mut feature_levels = KnownFeatureLevels::default();
         feature_levels.level = 3;
-        feature_levels.record(MemberContainer::Replicator, "raft-replicator:2", 3);
+        feature_levels.record(MemberContainerKind::Replicator, "raft-replicator:2", 3);
         let record = OperatorClusterRecord {
             default_images: ClusterImages::default(),
             formation: Some(ClusterFormationRecord {
@@ -185,7 +185,7 @@ mod tests {
             has_class_changed: true,
             restore: Some(BootstrapRestoreState::Done(BootstrapRestoreReport::up_to(3))),
             peer_tls: Some(TlsMode::Prefer),
-            pod_defaults: Some(PodDefaults::FIRST),
+            pod_defaults: Some(PodDefaultsVersion::FIRST),
             feature_levels,
         };
         let body = record.resource(&cluster("replicas: 1")).body.unwrap();

@@ -3,17 +3,17 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::meta::{WorkloadComponent, metadata};
+use super::meta::{KubeAppComponent, metadata};
 use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
 
 /// ServiceAccount `demo`. Pods get no token.
 pub fn build(cluster: &RaftCluster) -> DesiredKubeObject {
-    annotated(cluster, WorkloadComponent::Node, &cluster.name_any())
+    annotated(cluster, KubeAppComponent::Node, &cluster.name_any())
 }
 
 /// A ServiceAccount with the annotations of the spec, which may give it a cloud identity.
-pub fn annotated(cluster: &RaftCluster, component: WorkloadComponent, name: &str) -> DesiredKubeObject {
+pub fn annotated(cluster: &RaftCluster, component: KubeAppComponent, name: &str) -> DesiredKubeObject {
     let mut account = for_component(cluster, component, name);
     if let Some((body, spec)) = account.body.as_mut().zip(cluster.spec.service_account.as_ref()) {
         body["metadata"]["annotations"] = json!(spec.annotations);
@@ -22,7 +22,7 @@ pub fn annotated(cluster: &RaftCluster, component: WorkloadComponent, name: &str
 }
 
 /// A ServiceAccount without permissions. Access rules may name it.
-pub fn for_component(cluster: &RaftCluster, component: WorkloadComponent, name: &str) -> DesiredKubeObject {
+pub fn for_component(cluster: &RaftCluster, component: KubeAppComponent, name: &str) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "ServiceAccount",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::meta::{LEADER, ROLE, WorkloadComponent, metadata, selector};
+use super::meta::{KubeAppComponent, LEADER, ROLE, metadata, selector};
 use super::names::{self, CLIENT_PORT, PEER_PORT, REPLICATOR_PORT};
 use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
@@ -31,7 +31,7 @@ fn service(cluster: &RaftCluster, name: String, spec: &Value) -> DesiredKubeObje
     let body = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+        "metadata": metadata(cluster, KubeAppComponent::Node, &name),
         "spec": spec,
     });
     DesiredKubeObject::new(KubeObjectKind::Service, name, Some(body))
@@ -40,7 +40,7 @@ fn service(cluster: &RaftCluster, name: String, spec: &Value) -> DesiredKubeObje
 fn clients(cluster: &RaftCluster, name: String) -> DesiredKubeObject {
     let spec = json!({
         "type": cluster.spec.service.kind.name(),
-        "selector": selector(cluster, WorkloadComponent::Node),
+        "selector": selector(cluster, KubeAppComponent::Node),
         "ports": [port("client", CLIENT_PORT), port("replicator", REPLICATOR_PORT)],
     });
     let mut service = service(cluster, name, &spec);
@@ -59,13 +59,13 @@ fn peers_spec(cluster: &RaftCluster) -> Value {
         "type": "ClusterIP",
         "clusterIP": "None",
         "publishNotReadyAddresses": true,
-        "selector": selector(cluster, WorkloadComponent::Node),
+        "selector": selector(cluster, KubeAppComponent::Node),
         "ports": [port("client", CLIENT_PORT), port("peer", PEER_PORT), port("replicator", REPLICATOR_PORT)],
     })
 }
 
 fn leader_spec(cluster: &RaftCluster) -> Value {
-    let mut labels = selector(cluster, WorkloadComponent::Node);
+    let mut labels = selector(cluster, KubeAppComponent::Node);
     labels.insert(ROLE.into(), LEADER.into());
     json!({
         "type": "ClusterIP",

@@ -5,7 +5,7 @@ use std::fmt;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::meta::{WorkloadComponent, metadata, selector};
+use super::meta::{KubeAppComponent, metadata, selector};
 use super::names::{self, VOLUME};
 use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
@@ -65,11 +65,11 @@ pub fn build(
     claims: &ClaimTemplate,
 ) -> DesiredKubeObject {
     let name = cluster.name_any();
-    let labels = selector(cluster, WorkloadComponent::Node);
+    let labels = selector(cluster, KubeAppComponent::Node);
     let body = json!({
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
-        "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+        "metadata": metadata(cluster, KubeAppComponent::Node, &name),
         "spec": {
             "replicas": replicas,
             "serviceName": names::peers(&name),
@@ -104,7 +104,7 @@ fn claim(cluster: &RaftCluster, claims: &ClaimTemplate) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": {"name": VOLUME, "labels": selector(cluster, WorkloadComponent::Node)},
+        "metadata": {"name": VOLUME, "labels": selector(cluster, KubeAppComponent::Node)},
         "spec": spec,
     })
 }

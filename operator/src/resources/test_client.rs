@@ -3,9 +3,9 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::client_pod::ClientWorkload;
+use super::client_pod::ClientPodWorkload;
 use super::container::variable;
-use super::meta::WorkloadComponent;
+use super::meta::KubeAppComponent;
 use super::requests::DefaultResources;
 use super::{DesiredKubeObject, KubeObjectKind, access, names};
 use crate::crd::RaftCluster;
@@ -23,8 +23,8 @@ pub fn build(cluster: &RaftCluster, images: &ClusterImages) -> DesiredKubeObject
     if !cluster.spec.test_client.enabled {
         return DesiredKubeObject::new(KubeObjectKind::Deployment, name, None);
     }
-    let client = ClientWorkload {
-        component: WorkloadComponent::Client,
+    let client = ClientPodWorkload {
+        component: KubeAppComponent::Client,
         name,
         account: cluster.name_any(),
         has_token: access::test_client_needs_token(cluster),

@@ -6,7 +6,7 @@ use raftlog_tls::TlsMode;
 use serde_json::{Value, json};
 
 use super::container::variable;
-use super::meta::{WorkloadComponent, metadata};
+use super::meta::{KubeAppComponent, metadata};
 use super::{DesiredKubeObject, KubeObjectKind, access, names};
 use crate::crd::RaftCluster;
 
@@ -274,7 +274,7 @@ fn config(cluster: &RaftCluster, name: String, data: &Value) -> DesiredKubeObjec
     let body = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": metadata(cluster, WorkloadComponent::Node, &name),
+        "metadata": metadata(cluster, KubeAppComponent::Node, &name),
         "data": data,
     });
     DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))
@@ -298,7 +298,7 @@ mod tests {
     use raftlog_tls::ca::CertificatePurpose;
 
     use super::super::pod::{self, PinnedPodSettings};
-    use super::super::pod_defaults::PodDefaults;
+    use super::super::pod_defaults::PodDefaultsVersion;
     use super::super::tests::{cluster, images};
     use super::*;
     use crate::ca::CertificateWithKey;
@@ -306,7 +306,7 @@ mod tests {
     fn template(spec: &str) -> Value {
         let kept = PinnedPodSettings {
             restore: super::super::bootstrap::RestoreContainerStage::Finished,
-            defaults: PodDefaults::LATEST,
+            defaults: PodDefaultsVersion::LATEST,
             certificates: true,
             http_api: true,
             ends_retain_all: true,

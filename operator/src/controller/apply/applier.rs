@@ -13,9 +13,9 @@ use kube::{Api, Client};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::drift::AppliedDigests;
+use super::drift::AppliedManifestDigests;
 use super::error::ReconcileStepError;
-use super::expectations::{CacheExpectations, CachedObjectState, WrittenObjectKey};
+use super::expectations::{CachedKubeObjectState, KubeCacheExpectations, WrittenKubeObjectKey};
 use super::membership;
 use super::repairs::DriftRepairCounter;
 use crate::api::{KubeApiError, call};
@@ -27,21 +27,21 @@ use crate::resources::meta::{CLUSTER_ID, FILES, HOME, KEPT, LARGEST_REQUEST, MAN
 use crate::resources::stateful_set::ClaimTemplate;
 
 /// Applies the steps of one RaftCluster or RaftConsumer.
-pub struct StepApplier {
+pub struct ReconcileStepApplier {
     pub(super) client: Client,
     pub(super) namespace: String,
     pub(super) owner: String,
-    pub(super) applied: BTreeMap<(KubeObjectKind, String), AppliedDigests>,
+    pub(super) applied: BTreeMap<(KubeObjectKind, String), AppliedManifestDigests>,
     pub(super) repairs: DriftRepairCounter,
     /// The PVC template for which the StatefulSet was replaced last.
     pub(super) replaced_for: Option<ClaimTemplate>,
     /// Connects to nodes.
     pub dialer: PodDialer,
     /// Writes that the cache does not show yet.
-    pub expectations: CacheExpectations,
+    pub expectations: KubeCacheExpectations,
 }
 
-impl StepApplier {
+impl ReconcileStepApplier {
     /// Creates the applier of the resource with the UID `owner`.
     pub fn new(client: Client, namespace: String, owner: String) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl StepApplier {
             repairs: DriftRepairCounter::default(),
             replaced_for: None,
             dialer: PodDialer::default(),
-            expectations: CacheExpectations::default(),
+            expectations: KubeCacheExpectations::default(),
         }
     }
 
@@ -65,15 +65,15 @@ impl StepApplier {
     pub fn sees_own_writes(&mut self, cache: &KubeObjectCache) -> bool {
         let namespace = &self.namespace;
         self.expectations.are_met(Instant::now(), |target| match target {
-            WrittenObjectKey::Object(kind, name) => cache
+            WrittenKubeObjectKey::Object(kind, name) => cache
                 .object(*kind, namespace, name)
-                .map(|object| CachedObjectState::new(&object.metadata)),
-            WrittenObjectKey::Pod(name) => cache
+                .map(|object| CachedKubeObjectState::new(&object.metadata)),
+            WrittenKubeObjectKey::Pod(name) => cache
                 .pod(namespace, name)
-                .map(|pod| CachedObjectState::new(&pod.metadata)),
-            WrittenObjectKey::Claim(name) => cache
+                .map(|pod| CachedKubeObjectState::new(&pod.metadata)),
+            WrittenKubeObjectKey::Claim(name) => cache
                 .claim(namespace, name)
-                .map(|claim| CachedObjectState::new(&claim.metadata)),
+                .map(|claim| CachedKubeObjectState::new(&claim.metadata)),
         })
     }
 
@@ -146,7 +146,7 @@ impl StepApplier {
                 successor,
             } => {
                 self.check_successor(successor, claims).await?;
-                let target = WrittenObjectKey::Object(KubeObjectKind::StatefulSet, name.clone());
+                let target = WrittenKubeObjectKey::Object(KubeObjectKind::StatefulSet, name.clone());
                 let deleted = self.delete::<StatefulSet>(name, uid, target, DeleteParams::orphan());
                 deleted.await.map_err(failed)?;
                 self.replaced_for = Some(claims.clone());
@@ -160,7 +160,7 @@ impl StepApplier {
                 force,
                 ..
             } => {
-                let target = WrittenObjectKey::Claim(claim.clone());
+                let target = WrittenKubeObjectKey::Claim(claim.clone());
                 let parameters = DeleteParams::default();
                 let deleted = self.delete::<PersistentVolumeClaim>(claim, claim_uid, target, parameters);
                 match deleted.await {
@@ -173,18 +173,18 @@ impl StepApplier {
                 } else {
                     DeleteParams::default()
                 };
-                self.delete::<Pod>(pod, pod_uid, WrittenObjectKey::Pod(pod.clone()), parameters)
+                self.delete::<Pod>(pod, pod_uid, WrittenKubeObjectKey::Pod(pod.clone()), parameters)
                     .await
                     .map_err(failed)
             }
             ReconcileStep::DeleteClaim { claim, uid } => {
-                let target = WrittenObjectKey::Claim(claim.clone());
+                let target = WrittenKubeObjectKey::Claim(claim.clone());
                 self.delete::<PersistentVolumeClaim>(claim, uid, target, DeleteParams::default())
                     .await
                     .map_err(failed)
             }
             ReconcileStep::DeletePod { pod, uid, .. } => {
-                let target = WrittenObjectKey::Pod(pod.clone());
+                let target = WrittenKubeObjectKey::Pod(pod.clone());
                 self.delete::<Pod>(pod, uid, target, DeleteParams::default())
                     .await
                     .map_err(failed)
@@ -223,7 +223,7 @@ impl StepApplier {
             "metadata": {"name": pod, "uid": uid, "labels": selector},
         });
         body["metadata"]["labels"][ROLE] = json!(role);
-        let target = WrittenObjectKey::Pod(pod.to_owned());
+        let target = WrittenKubeObjectKey::Pod(pod.to_owned());
         self.patch::<Pod>(pod, target, &forced_apply(), &Patch::Apply(&body))
             .await
     }
@@ -232,7 +232,7 @@ impl StepApplier {
         let change = json!({"metadata": {"uid": uid, "annotations": {FILES: annotation}}});
         self.patch::<Pod>(
             pod,
-            WrittenObjectKey::Pod(pod.to_owned()),
+            WrittenKubeObjectKey::Pod(pod.to_owned()),
             &merge(),
             &Patch::Merge(&change),
         )
@@ -246,13 +246,13 @@ impl StepApplier {
             "kind": "PersistentVolumeClaim",
             "metadata": {"name": claim, "uid": uid, "ownerReferences": owner.into_iter().collect::<Vec<_>>()},
         });
-        let target = WrittenObjectKey::Claim(claim.to_owned());
+        let target = WrittenKubeObjectKey::Claim(claim.to_owned());
         self.patch::<PersistentVolumeClaim>(claim, target, &forced_apply(), &Patch::Apply(&body))
             .await
     }
 
     async fn patch_claim(&mut self, claim: &str, change: &Value) -> Result<(), KubeApiError> {
-        let target = WrittenObjectKey::Claim(claim.to_owned());
+        let target = WrittenKubeObjectKey::Claim(claim.to_owned());
         self.patch::<PersistentVolumeClaim>(claim, target, &merge(), &Patch::Merge(change))
             .await
     }
@@ -260,7 +260,7 @@ impl StepApplier {
     async fn patch<K>(
         &mut self,
         name: &str,
-        target: WrittenObjectKey,
+        target: WrittenKubeObjectKey,
         parameters: &PatchParams,
         patch: &Patch<&Value>,
     ) -> Result<(), KubeApiError>
@@ -281,7 +281,7 @@ impl StepApplier {
         &mut self,
         name: &str,
         uid: &str,
-        target: WrittenObjectKey,
+        target: WrittenKubeObjectKey,
         parameters: DeleteParams,
     ) -> Result<(), KubeApiError>
     where
@@ -302,7 +302,7 @@ impl StepApplier {
             delete_options: Some(DeleteParams::default().preconditions(same_uid(uid))),
             ..EvictParams::default()
         };
-        let target = WrittenObjectKey::Pod(pod.to_owned());
+        let target = WrittenKubeObjectKey::Pod(pod.to_owned());
         match call(api.evict(pod, &parameters)).await {
             Ok(_) => self.expectations.deleted(target, uid, Instant::now()),
             Err(error) if error.code() == Some(429) && self.is_eviction_admitted(budget, pod).await? => {

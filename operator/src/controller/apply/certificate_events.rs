@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use kube::runtime::events::EventType;
 
 use crate::ca::certificate::DAY;
-use crate::ca::{CertificateSet, UnixSeconds};
+use crate::ca::{CaAndNodeCertificates, UnixSeconds};
 use crate::resources::names;
 
 /// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
@@ -15,25 +15,25 @@ pub type CertificateEvent = (EventType, &'static str, String);
 
 /// The side that verifies a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CertificateVerifier {
+pub(super) enum CertificateVerifyingParty {
     Peers,
     Clients,
 }
 
 /// The Events for the changes from one set to the next. The first certificates of a cluster get no Event.
 pub(super) fn for_changes(
-    verifier: CertificateVerifier,
+    verifier: CertificateVerifyingParty,
     cluster: &str,
-    set: &CertificateSet,
-    next: &CertificateSet,
+    set: &CaAndNodeCertificates,
+    next: &CaAndNodeCertificates,
 ) -> Vec<CertificateEvent> {
     let (what, secret, config_map) = match verifier {
-        CertificateVerifier::Peers => (
+        CertificateVerifyingParty::Peers => (
             "between nodes",
             names::peer_certificate(cluster),
             names::peer_trust(cluster),
         ),
-        CertificateVerifier::Clients => (
+        CertificateVerifyingParty::Clients => (
             "for clients",
             names::serving_certificate(cluster),
             names::ca(cluster),
@@ -41,7 +41,7 @@ pub(super) fn for_changes(
     };
     let mut news = Vec::new();
     let announced = next.next.as_ref().filter(|_| next.next != set.next);
-    if let Some(ca) = announced.filter(|_| verifier == CertificateVerifier::Clients) {
+    if let Some(ca) = announced.filter(|_| verifier == CertificateVerifyingParty::Clients) {
         let message = format!(
             "ConfigMap {config_map} has an additional CA: clients with a copy of it need the new content by {}, or at once after a revocation",
             time(ca.issued().saturating_add(CA_NOTICE_PERIOD))

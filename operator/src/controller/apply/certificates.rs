@@ -12,22 +12,22 @@ use raftlog_tls::{TlsClient, TlsMode};
 use serde_json::{Value, json};
 
 use super::applier::merge;
-use super::certificate_events::{self, CA_NOTICE_PERIOD, CertificateEvent, CertificateVerifier};
+use super::certificate_events::{self, CA_NOTICE_PERIOD, CertificateEvent, CertificateVerifyingParty};
 use super::error::ReconcileStepError;
 use crate::api::{KubeApiError, call};
 use crate::ca::certificate::{DAY, YEAR, der, fingerprint, issued};
-use crate::ca::certificate_set::RotationInputs;
+use crate::ca::certificate_set::CertificateRotationInputs;
 use crate::ca::trust::has_enough_confirmations;
-use crate::ca::{CertificateSet, CertificateWithKey, MemberTlsState, NodeTlsReport, UnixSeconds};
+use crate::ca::{CaAndNodeCertificates, CertificateWithKey, MemberTlsState, NodeTlsReport, UnixSeconds};
 use crate::controller::observe::ownership;
 use crate::controller::view::tls::ClusterCertificates;
 use crate::crd::RaftCluster;
-use crate::resources::meta::{MANAGER, WorkloadComponent, metadata};
+use crate::resources::meta::{KubeAppComponent, MANAGER, metadata};
 use crate::resources::{names, tls};
 
 /// The Secrets are read again at this interval, because others may have changed or deleted them.
 const READ_EVERY: Duration = Duration::from_mins(5);
-/// While the [`CertificateInputs`] stay the same, the certificates are checked only at this interval, because verifying signatures takes
+/// While the [`CertificateReconcileInputs`] stay the same, the certificates are checked only at this interval, because verifying signatures takes
 /// time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 /// After a revocation, the old CA of peers is withdrawn when their new certificate has this age, even if no node has confirmed it. The
@@ -38,19 +38,19 @@ const SERVING_CA_AGE_MAX: UnixSeconds = 9 * YEAR;
 
 /// Everything that certificates depend on, except for the Secrets.
 #[derive(Debug)]
-pub struct CertificateContext<'a> {
+pub struct CertificateReconcileContext<'a> {
     /// The cluster.
     pub cluster: &'a RaftCluster,
     /// The time.
     pub now: UnixSeconds,
     /// The inputs that come from the spec, from published objects and from the nodes.
-    pub inputs: CertificateInputs,
+    pub inputs: CertificateReconcileInputs,
 }
 
 /// The contents of spec and published objects, and the reports of nodes. While they are the same, certificates are checked only now and
 /// then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CertificateInputs {
+pub struct CertificateReconcileInputs {
     /// The generation of the spec.
     pub generation: Option<i64>,
     /// Certificates that are older than this time are renewed.
@@ -69,7 +69,7 @@ pub struct CertificateInputs {
     pub mode: Option<TlsMode>,
 }
 
-impl CertificateContext<'_> {
+impl CertificateReconcileContext<'_> {
     /// Whether enough nodes confirm a change that was made at the time `since`. Without mTLS between nodes, no confirmation is needed,
     /// because no node depends on the CA of another.
     fn nodes_confirm(&self, confirms: impl Fn(&NodeTlsReport) -> bool, since: UnixSeconds) -> bool {
@@ -79,7 +79,7 @@ impl CertificateContext<'_> {
     }
 
     /// The next set of peer certificates.
-    fn advance_peers(&self, set: &CertificateSet) -> anyhow::Result<CertificateSet> {
+    fn advance_peers(&self, set: &CaAndNodeCertificates) -> anyhow::Result<CaAndNodeCertificates> {
         let trust = |next: &CertificateWithKey| {
             let own = fingerprint(next.certificate());
             let trusts = |fingerprint: &String| Some(fingerprint) == own.as_ref();
@@ -94,7 +94,7 @@ impl CertificateContext<'_> {
             )
         };
         let timeout = if self.is_revoked(set) { REVOKED_WITHIN } else { DAY };
-        set.advance(&RotationInputs {
+        set.advance(&CertificateRotationInputs {
             name: &self.title("peers"),
             purpose: CertificatePurpose::Member,
             names: &tls::peer_names(self.cluster),
@@ -110,11 +110,11 @@ impl CertificateContext<'_> {
     /// The next set of certificates for clients.
     fn advance_serving(
         &self,
-        set: &CertificateSet,
-        peers: &CertificateSet,
-    ) -> anyhow::Result<CertificateSet> {
+        set: &CaAndNodeCertificates,
+        peers: &CaAndNodeCertificates,
+    ) -> anyhow::Result<CaAndNodeCertificates> {
         let is_urgent = self.is_revoked(set);
-        set.advance(&RotationInputs {
+        set.advance(&CertificateRotationInputs {
             name: &self.title("servers"),
             purpose: CertificatePurpose::Server,
             names: &tls::serving_names(self.cluster),
@@ -128,7 +128,7 @@ impl CertificateContext<'_> {
     }
 
     /// Whether a CA that is still trusted has to be withdrawn.
-    fn is_revoked(&self, set: &CertificateSet) -> bool {
+    fn is_revoked(&self, set: &CaAndNodeCertificates) -> bool {
         set.trusted.iter().any(|ca| {
             let times = issued(ca).zip(self.inputs.revoke_before);
             times.is_some_and(|(issued, before)| issued < before)
@@ -170,7 +170,7 @@ pub struct CertificateManager {
     stored: BTreeMap<String, CachedSecret>,
     read_at: Option<Instant>,
     /// The latest check that found nothing to do.
-    checked: Option<(CertificateInputs, Instant)>,
+    checked: Option<(CertificateReconcileInputs, Instant)>,
     certificates: Option<ClusterCertificates>,
     to_nodes: Option<TlsClient>,
     to_replicators: Option<TlsClient>,
@@ -216,9 +216,13 @@ impl CertificateManager {
     }
 
     /// Creates, renews and restores certificates; returns whether it wrote any. After a failure, it reads all Secrets again.
-    pub async fn update(&mut self, now: &CertificateContext<'_>) -> Result<bool, ReconcileStepError> {
-        let is_recent =
-            |(inputs, at): &(CertificateInputs, Instant)| *inputs == now.inputs && at.elapsed() < CHECK_EVERY;
+    pub async fn update(
+        &mut self,
+        now: &CertificateReconcileContext<'_>,
+    ) -> Result<bool, ReconcileStepError> {
+        let is_recent = |(inputs, at): &(CertificateReconcileInputs, Instant)| {
+            *inputs == now.inputs && at.elapsed() < CHECK_EVERY
+        };
         if self.checked.as_ref().is_some_and(is_recent) {
             return Ok(false);
         }
@@ -232,7 +236,7 @@ impl CertificateManager {
     }
 
     /// Reads existing certificates, but writes nothing: without them, the operator could not connect to the nodes.
-    pub async fn load(&mut self, now: &CertificateContext<'_>) -> Result<(), ReconcileStepError> {
+    pub async fn load(&mut self, now: &CertificateReconcileContext<'_>) -> Result<(), ReconcileStepError> {
         let [peers, serving] = secrets_of(now.cluster);
         if self.certificates.is_some() || !self.read_all(now.cluster).await? {
             return Ok(());
@@ -260,7 +264,10 @@ impl CertificateManager {
         Ok(true)
     }
 
-    async fn try_update(&mut self, now: &CertificateContext<'_>) -> Result<bool, ReconcileStepError> {
+    async fn try_update(
+        &mut self,
+        now: &CertificateReconcileContext<'_>,
+    ) -> Result<bool, ReconcileStepError> {
         if !self.read_all(now.cluster).await? {
             return Ok(false);
         }
@@ -270,7 +277,7 @@ impl CertificateManager {
         let mut changed = self.store(now.cluster, &peers, &set, &next_peers).await?;
         let name = now.cluster.name_any();
         self.events.extend(certificate_events::for_changes(
-            CertificateVerifier::Peers,
+            CertificateVerifyingParty::Peers,
             &name,
             &set,
             &next_peers,
@@ -280,27 +287,32 @@ impl CertificateManager {
         let next = next.map_err(|error| now.failed(&error))?;
         changed |= self.store(now.cluster, &serving, &set, &next).await?;
         self.events.extend(certificate_events::for_changes(
-            CertificateVerifier::Clients,
+            CertificateVerifyingParty::Clients,
             &name,
             &set,
             &next,
         ));
-        if now.inputs.has_predecessor && set == CertificateSet::default() {
+        if now.inputs.has_predecessor && set == CaAndNodeCertificates::default() {
             self.events.push(certificate_events::ca_changed_warning(&name));
         }
         self.use_certificates(now.cluster, &next_peers, &next);
         Ok(changed)
     }
 
-    fn use_certificates(&mut self, cluster: &RaftCluster, peers: &CertificateSet, serving: &CertificateSet) {
+    fn use_certificates(
+        &mut self,
+        cluster: &RaftCluster,
+        peers: &CaAndNodeCertificates,
+        serving: &CaAndNodeCertificates,
+    ) {
         self.to_nodes = client(cluster, peers, &peers.trusted);
         self.to_replicators = client(cluster, peers, &serving.trusted);
         self.certificates = Some(ClusterCertificates::new(peers, serving));
     }
 
-    fn stored(&self, [ca, certificate]: &[String; 2], trusted: &[String]) -> CertificateSet {
+    fn stored(&self, [ca, certificate]: &[String; 2], trusted: &[String]) -> CaAndNodeCertificates {
         let part = |secret: &String, part| parse(&self.stored.get(secret)?.data, part);
-        CertificateSet {
+        CaAndNodeCertificates {
             current: part(ca, CURRENT),
             next: part(ca, NEXT),
             trusted: trusted.to_vec(),
@@ -313,8 +325,8 @@ impl CertificateManager {
         &mut self,
         cluster: &RaftCluster,
         [ca, certificate]: &[String; 2],
-        set: &CertificateSet,
-        next: &CertificateSet,
+        set: &CaAndNodeCertificates,
+        next: &CaAndNodeCertificates,
     ) -> Result<bool, ReconcileStepError> {
         let mut changed = false;
         let is_orphan = |name| self.stored.get(name).is_some_and(|stored| !stored.owned);
@@ -385,11 +397,11 @@ impl CertificateManager {
         data: BTreeMap<String, String>,
     ) -> Result<(), ReconcileStepError> {
         let written = if let Some(last) = self.stored.get(name) {
-            let change = secret_patch(last, &data, &metadata(cluster, WorkloadComponent::Node, name));
+            let change = secret_patch(last, &data, &metadata(cluster, KubeAppComponent::Node, name));
             call(self.secrets().patch(name, &merge(), &Patch::Merge(&change))).await
         } else {
             let body = json!({
-                "metadata": metadata(cluster, WorkloadComponent::Node, name),
+                "metadata": metadata(cluster, KubeAppComponent::Node, name),
                 "type": kind,
                 "stringData": data,
             });
@@ -472,7 +484,7 @@ fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<CertificateWithK
 
 /// A TLS client that presents the nodes' own certificate. The operator reaches pods by their IP addresses, so it expects a server name that
 /// the certificate of every pod covers.
-fn client(cluster: &RaftCluster, peers: &CertificateSet, trusted: &[String]) -> Option<TlsClient> {
+fn client(cluster: &RaftCluster, peers: &CaAndNodeCertificates, trusted: &[String]) -> Option<TlsClient> {
     let cas = trusted.iter().filter_map(|ca| der(ca).ok());
     let cas: Vec<_> = cas.collect();
     let own = peers.certificate.as_ref()?.certified_key().ok()?;
@@ -510,7 +522,7 @@ mod tests {
     #[test]
     fn a_change_restores_a_missing_owner() {
         let data = BTreeMap::from([("ca.crt".to_owned(), "new".to_owned())]);
-        let metadata = metadata(&cluster("replicas: 3"), WorkloadComponent::Node, "demo-peer-ca");
+        let metadata = metadata(&cluster("replicas: 3"), KubeAppComponent::Node, "demo-peer-ca");
         for owned in [true, false] {
             let last = CachedSecret {
                 owned,
@@ -533,10 +545,10 @@ mod tests {
             (Some(TlsMode::Allow), false),
             (None, false),
         ] {
-            let circumstances = CertificateContext {
+            let circumstances = CertificateReconcileContext {
                 cluster: &cluster,
                 now: NOW,
-                inputs: CertificateInputs {
+                inputs: CertificateReconcileInputs {
                     generation: None,
                     renew_before: None,
                     revoke_before: None,
@@ -559,14 +571,14 @@ mod tests {
     #[test]
     fn a_revocation_withdraws_the_ca_of_peers_without_a_confirmation() {
         let cluster = cluster("replicas: 3");
-        let settled = |mut set: CertificateSet, now, revoke_before| {
+        let settled = |mut set: CaAndNodeCertificates, now, revoke_before| {
             for _ in 0..6 {
                 let tls = NodeTlsReport {
                     trusts: set.trusted.iter().filter_map(|it| fingerprint(it)).collect(),
                     expires: Some(NOW + DAY),
                     ..NodeTlsReport::default()
                 };
-                let inputs = CertificateInputs {
+                let inputs = CertificateReconcileInputs {
                     generation: None,
                     renew_before: revoke_before,
                     revoke_before,
@@ -582,13 +594,13 @@ mod tests {
                     mode: None,
                 };
                 let cluster = &cluster;
-                set = CertificateContext { cluster, now, inputs }
+                set = CertificateReconcileContext { cluster, now, inputs }
                     .advance_peers(&set)
                     .unwrap();
             }
             set
         };
-        let first = settled(CertificateSet::default(), NOW, None);
+        let first = settled(CaAndNodeCertificates::default(), NOW, None);
         let at = NOW + 10;
         let renewed = settled(first.clone(), at, Some(at));
         assert_eq!(renewed.trusted.len(), 2);
@@ -599,8 +611,8 @@ mod tests {
     #[test]
     fn a_revocation_withdraws_the_ca_for_clients_at_once_and_a_renewal_does_not() {
         let cluster = cluster("replicas: 3");
-        let settled = |mut set: CertificateSet, now, renew_before, revoke_before| {
-            let inputs = CertificateInputs {
+        let settled = |mut set: CaAndNodeCertificates, now, renew_before, revoke_before| {
+            let inputs = CertificateReconcileInputs {
                 generation: None,
                 renew_before,
                 revoke_before,
@@ -610,19 +622,19 @@ mod tests {
                 members: Vec::new(),
                 mode: None,
             };
-            let circumstances = CertificateContext {
+            let circumstances = CertificateReconcileContext {
                 cluster: &cluster,
                 now,
                 inputs,
             };
             for _ in 0..6 {
                 set = circumstances
-                    .advance_serving(&set, &CertificateSet::default())
+                    .advance_serving(&set, &CaAndNodeCertificates::default())
                     .unwrap();
             }
             set
         };
-        let first = settled(CertificateSet::default(), NOW, None, None);
+        let first = settled(CaAndNodeCertificates::default(), NOW, None, None);
         let renewed = settled(first.clone(), NOW + 10, Some(NOW + 10), None);
         assert_ne!(renewed.certificate, first.certificate);
         assert_eq!((&renewed.current, renewed.trusted.len()), (&first.current, 2));

@@ -22,12 +22,12 @@ pub enum DriftAction {
 /// Digests of the manifest that was applied last and of the resulting object. While both are unchanged, another apply would change
 /// nothing, even if the API server normalises a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AppliedDigests {
+pub struct AppliedManifestDigests {
     desired: String,
     result: String,
 }
 
-impl AppliedDigests {
+impl AppliedManifestDigests {
     /// `desired` is the manifest, `result` the object that the API server returned.
     pub fn new(desired: &Value, result: &Value) -> Self {
         Self {
@@ -47,7 +47,7 @@ pub fn drift_action(
     resource: &DesiredKubeObject,
     observed: Option<&Value>,
     owner: &str,
-    applied: Option<&AppliedDigests>,
+    applied: Option<&AppliedManifestDigests>,
 ) -> DriftAction {
     match (&resource.body, observed) {
         (Some(_), None) => DriftAction::Apply,
@@ -57,7 +57,7 @@ pub fn drift_action(
         (Some(_), Some(observed)) if !is_ours(observed, owner) => DriftAction::Foreign,
         (Some(body), Some(observed)) => {
             let same_request = was_applied(body, observed);
-            let known = applied == Some(&AppliedDigests::new(body, observed));
+            let known = applied == Some(&AppliedManifestDigests::new(body, observed));
             if known || (same_request && contains(&comparable(observed), &comparable(body))) {
                 DriftAction::Keep
             } else {
@@ -240,7 +240,7 @@ mod tests {
         let [_, service, _] = services::all(&cluster("replicas: 3"), false);
         let mut observed = applied(&service);
         observed["spec"]["type"] = json!("cluster-ip");
-        let known = AppliedDigests::new(service.body.as_ref().unwrap(), &observed);
+        let known = AppliedManifestDigests::new(service.body.as_ref().unwrap(), &observed);
         observed["metadata"]["resourceVersion"] = json!("6");
         assert_eq!(
             drift_action(&service, Some(&observed), "u-1", Some(&known)),

@@ -13,7 +13,7 @@ const EXPECTATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The object of a write.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WrittenObjectKey {
+pub enum WrittenKubeObjectKey {
     /// An object that the operator creates.
     Object(KubeObjectKind, String),
     /// A pod.
@@ -24,7 +24,7 @@ pub enum WrittenObjectKey {
 
 /// The state that the cache has to show.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum ExpectedObjectState {
+enum ExpectedKubeObjectState {
     /// This or a later version. Versions of one resource are ordered numbers (KEP-5504).
     Version(u64),
     /// The object with this UID is deleted or being deleted.
@@ -33,13 +33,13 @@ enum ExpectedObjectState {
 
 /// An object in the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CachedObjectState {
+pub struct CachedKubeObjectState {
     version: u64,
     uid: String,
     deleting: bool,
 }
 
-impl CachedObjectState {
+impl CachedKubeObjectState {
     /// From the object's metadata.
     pub fn new(metadata: &ObjectMeta) -> Self {
         Self {
@@ -52,30 +52,30 @@ impl CachedObjectState {
 
 /// Expected states: at most one for each object. The task of each `RaftCluster` and of each `RaftConsumer` has its own expectations.
 #[derive(Debug, Clone, Default)]
-pub struct CacheExpectations {
-    by_target: BTreeMap<WrittenObjectKey, (ExpectedObjectState, Instant)>,
+pub struct KubeCacheExpectations {
+    by_target: BTreeMap<WrittenKubeObjectKey, (ExpectedKubeObjectState, Instant)>,
 }
 
-impl CacheExpectations {
+impl KubeCacheExpectations {
     /// The API server returned that version after a write.
-    pub fn written(&mut self, target: WrittenObjectKey, version: Option<&str>, now: Instant) {
+    pub fn written(&mut self, target: WrittenKubeObjectKey, version: Option<&str>, now: Instant) {
         if let Some(version) = number(version) {
             self.by_target
-                .insert(target, (ExpectedObjectState::Version(version), now));
+                .insert(target, (ExpectedKubeObjectState::Version(version), now));
         }
     }
 
     /// The object with that UID was deleted or evicted.
-    pub fn deleted(&mut self, target: WrittenObjectKey, uid: &str, now: Instant) {
+    pub fn deleted(&mut self, target: WrittenKubeObjectKey, uid: &str, now: Instant) {
         self.by_target
-            .insert(target, (ExpectedObjectState::Deleted(uid.to_owned()), now));
+            .insert(target, (ExpectedKubeObjectState::Deleted(uid.to_owned()), now));
     }
 
     /// Whether the cache, read by `seen`, shows all expected states. The states that it shows are forgotten.
     pub fn are_met(
         &mut self,
         now: Instant,
-        seen: impl Fn(&WrittenObjectKey) -> Option<CachedObjectState>,
+        seen: impl Fn(&WrittenKubeObjectKey) -> Option<CachedKubeObjectState>,
     ) -> bool {
         self.by_target.retain(|target, (expected, since)| {
             let met = is_met(expected, seen(target).as_ref());
@@ -85,12 +85,12 @@ impl CacheExpectations {
     }
 }
 
-fn is_met(expected: &ExpectedObjectState, seen: Option<&CachedObjectState>) -> bool {
+fn is_met(expected: &ExpectedKubeObjectState, seen: Option<&CachedKubeObjectState>) -> bool {
     match (expected, seen) {
-        (ExpectedObjectState::Version(version), Some(seen)) => seen.version >= *version,
-        (ExpectedObjectState::Version(_), None) => false,
-        (ExpectedObjectState::Deleted(uid), Some(seen)) => seen.deleting || seen.uid != *uid,
-        (ExpectedObjectState::Deleted(_), None) => true,
+        (ExpectedKubeObjectState::Version(version), Some(seen)) => seen.version >= *version,
+        (ExpectedKubeObjectState::Version(_), None) => false,
+        (ExpectedKubeObjectState::Deleted(uid), Some(seen)) => seen.deleting || seen.uid != *uid,
+        (ExpectedKubeObjectState::Deleted(_), None) => true,
     }
 }
 
@@ -102,8 +102,8 @@ fn number(version: Option<&str>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn seen(version: u64, uid: &str, deleting: bool) -> CachedObjectState {
-        CachedObjectState {
+    fn seen(version: u64, uid: &str, deleting: bool) -> CachedKubeObjectState {
+        CachedKubeObjectState {
             version,
             uid: uid.to_owned(),
             deleting,
@@ -112,8 +112,8 @@ mod tests {
 
     #[test]
     fn a_view_is_stale_until_it_shows_the_latest_write() {
-        let version = ExpectedObjectState::Version(10);
-        let deleted = ExpectedObjectState::Deleted("u".into());
+        let version = ExpectedKubeObjectState::Version(10);
+        let deleted = ExpectedKubeObjectState::Deleted("u".into());
         for (expected, seen, met) in [
             (&version, None, false),
             (&version, Some(seen(9, "u", false)), false),
@@ -130,10 +130,14 @@ mod tests {
 
     #[test]
     fn expectations_expire() {
-        let mut expectations = CacheExpectations::default();
+        let mut expectations = KubeCacheExpectations::default();
         let now = Instant::now();
-        expectations.written(WrittenObjectKey::Pod("demo-0".into()), Some("5"), now);
-        expectations.written(WrittenObjectKey::Pod("demo-1".into()), Some("not a number"), now);
+        expectations.written(WrittenKubeObjectKey::Pod("demo-0".into()), Some("5"), now);
+        expectations.written(
+            WrittenKubeObjectKey::Pod("demo-1".into()),
+            Some("not a number"),
+            now,
+        );
         assert!(!expectations.are_met(now, |_| None));
         assert!(expectations.are_met(now + EXPECTATION_TIMEOUT, |_| None));
     }

@@ -22,7 +22,7 @@ const REPORT_AFTER_ATTEMPTS: u32 = 3;
 
 /// A failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FailedStepAttempt {
+pub struct FailedReconcileStepAttempt {
     /// Label of the step.
     pub step: &'static str,
     /// Such as `Forbidden`.
@@ -33,7 +33,7 @@ pub struct FailedStepAttempt {
     pub transient: bool,
 }
 
-impl FailedStepAttempt {
+impl FailedReconcileStepAttempt {
     /// The attempt at a step that ended with `error`.
     pub fn new(step: &'static str, error: &ReconcileStepError) -> Self {
         let reason = error.reason();
@@ -48,7 +48,7 @@ impl FailedStepAttempt {
 
 /// A step that has failed and not succeeded since.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StepFailure {
+pub struct OngoingReconcileFailure {
     /// Label of the step.
     pub step: &'static str,
     /// Such as `Forbidden`.
@@ -60,7 +60,7 @@ pub struct StepFailure {
     retry_at: Instant,
 }
 
-impl StepFailure {
+impl OngoingReconcileFailure {
     /// Why a larger volume was rejected, if that is the failure. The API server tells the causes apart only in its message.
     pub fn growth_rejection(&self) -> Option<VolumeGrowthRejection> {
         const OF_CLASS: &str = "only dynamically provisioned pvc can be resized";
@@ -76,11 +76,11 @@ impl StepFailure {
 
 /// Failures by the subject of their step: at most one for each object of a cluster.
 #[derive(Debug, Clone, Default)]
-pub struct StepFailureTracker {
-    by_subject: BTreeMap<String, StepFailure>,
+pub struct ReconcileFailureTracker {
+    by_subject: BTreeMap<String, OngoingReconcileFailure>,
 }
 
-impl StepFailureTracker {
+impl ReconcileFailureTracker {
     /// Whether the step may be tried now.
     pub fn may_try(&self, subject: &str, now: Instant) -> bool {
         self.by_subject
@@ -94,14 +94,14 @@ impl StepFailureTracker {
     }
 
     /// Records a failure; returns whether it has to be reported now.
-    pub fn failed(&mut self, subject: String, attempt: FailedStepAttempt, now: Instant) -> bool {
+    pub fn failed(&mut self, subject: String, attempt: FailedReconcileStepAttempt, now: Instant) -> bool {
         let last = self.by_subject.get(&subject);
         let last_reported = last.filter(|failure| failure.reported);
         let attempts = last.map_or(0, |failure| failure.attempts).saturating_add(1);
         let reported = !attempt.transient || attempts >= REPORT_AFTER_ATTEMPTS || last_reported.is_some();
         let is_new = last_reported.is_none_or(|failure| failure.message != attempt.message);
         let pause = backoff(attempt.step, attempts);
-        let failure = StepFailure {
+        let failure = OngoingReconcileFailure {
             step: attempt.step,
             reason: attempt.reason,
             message: attempt.message,
@@ -124,13 +124,15 @@ impl StepFailureTracker {
     }
 
     /// The failures that have been reported to users.
-    pub fn reported(&self) -> impl Iterator<Item = &StepFailure> {
+    pub fn reported(&self) -> impl Iterator<Item = &OngoingReconcileFailure> {
         self.by_subject.values().filter(|failure| failure.reported)
     }
 
     /// Why larger volumes are rejected, if they are.
     pub fn growth_rejection(&self) -> Option<VolumeGrowthRejection> {
-        self.reported().filter_map(StepFailure::growth_rejection).max()
+        self.reported()
+            .filter_map(OngoingReconcileFailure::growth_rejection)
+            .max()
     }
 
     /// Forgets failures of steps that are no longer wanted.
@@ -156,8 +158,8 @@ mod tests {
 
     use super::*;
 
-    fn attempt(message: &str, transient: bool) -> FailedStepAttempt {
-        FailedStepAttempt {
+    fn attempt(message: &str, transient: bool) -> FailedReconcileStepAttempt {
+        FailedReconcileStepAttempt {
             step: "apply",
             reason: "CallFailed",
             message: message.into(),
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_five_minutes() {
-        let mut failures = StepFailureTracker::default();
+        let mut failures = ReconcileFailureTracker::default();
         let now = Instant::now();
         let mut fail = |message: &str| failures.failed("a".into(), attempt(message, false), now);
         assert!(fail("no"));
@@ -234,9 +236,9 @@ mod tests {
 
     #[test]
     fn transient_failures_are_reported_from_the_third_attempt_on() {
-        let mut failures = StepFailureTracker::default();
+        let mut failures = ReconcileFailureTracker::default();
         let now = Instant::now();
-        let reported = |failures: &StepFailureTracker| failures.reported().count();
+        let reported = |failures: &ReconcileFailureTracker| failures.reported().count();
         for (attempts, is_new) in [(1, false), (2, false), (3, true), (4, false)] {
             let failed = failures.failed("a".into(), attempt("stale", true), now);
             assert_eq!(failed, is_new, "attempt {attempts}");

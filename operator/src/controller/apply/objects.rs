@@ -8,10 +8,10 @@ use kube::api::{DeleteParams, Patch, PostParams};
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
-use super::applier::{StepApplier, forced_apply, merge, same_uid};
-use super::drift::{self, AppliedDigests, DriftAction};
+use super::applier::{ReconcileStepApplier, forced_apply, merge, same_uid};
+use super::drift::{self, AppliedManifestDigests, DriftAction};
 use super::error::ReconcileStepError;
-use super::expectations::WrittenObjectKey;
+use super::expectations::WrittenKubeObjectKey;
 use crate::api::{KubeApiError, call};
 use crate::controller::observe::ownership;
 use crate::resources::meta::{APPLIED, MANAGER, may_be_inherited};
@@ -19,7 +19,7 @@ use crate::resources::names::{self, PODS_MAX};
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{DesiredKubeObject, KubeObjectKind};
 
-impl StepApplier {
+impl ReconcileStepApplier {
     fn objects(&self, kind: KubeObjectKind) -> Api<DynamicObject> {
         Api::namespaced_with(self.client.clone(), &self.namespace, &kind.api())
     }
@@ -47,12 +47,13 @@ impl StepApplier {
                 let result = self.apply(resource, observed).await?;
                 let version = |object: &Value| object.pointer("/metadata/resourceVersion").cloned();
                 let changed = observed.and_then(version) != version(&result);
-                let target = WrittenObjectKey::Object(resource.kind, resource.name.clone());
+                let target = WrittenKubeObjectKey::Object(resource.kind, resource.name.clone());
                 let version = version(&result);
                 let version = version.as_ref().and_then(Value::as_str);
                 self.expectations.written(target, version, Instant::now());
                 if let Some(body) = &resource.body {
-                    self.applied.insert(key, AppliedDigests::new(body, &result));
+                    self.applied
+                        .insert(key, AppliedManifestDigests::new(body, &result));
                     // If the plan has changed since the deletion, the PVC template that it was for has not been tried.
                     if let Some(created) = ClaimTemplate::of_stateful_set(body).filter(|_| observed.is_none())
                     {
@@ -242,7 +243,7 @@ impl StepApplier {
         let parameters = DeleteParams::background().preconditions(same_uid(uid));
         let removed = call(self.objects(resource.kind).delete(&resource.name, &parameters)).await;
         removed.map_err(|source| failed("delete", resource, source))?;
-        let target = WrittenObjectKey::Object(resource.kind, resource.name.clone());
+        let target = WrittenKubeObjectKey::Object(resource.kind, resource.name.clone());
         self.expectations.deleted(target, uid, Instant::now());
         Ok(())
     }

@@ -4,10 +4,10 @@ use kube::ResourceExt as _;
 use raftlog_health::{CONSUMERS_LEVEL, DeliverProblem, DeliverProblemKind};
 
 use super::copy;
-use super::observe::{ObservedRaftConsumer, ReferencedCluster, WorkerPod};
+use super::observe::{ObservedConsumerPod, ObservedRaftConsumer, ReferencedCluster};
 use super::plan::{APPLY, ConsumerReconcilePlan};
 use crate::controller::apply::error::PERMANENT_REASONS;
-use crate::controller::apply::failures::StepFailureTracker;
+use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::report::condition::FEATURE_LEVEL_PENDING;
 use crate::controller::report::conditions::word;
 use crate::crd::RaftConsumer;
@@ -20,23 +20,23 @@ const ROLLING_OUT: &str = "RollingOut";
 
 /// Why a RaftConsumer is not ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ReadinessBlocker {
+pub(super) struct ConsumerNotReadyReason {
     pub(super) reason: String,
     pub(super) message: String,
     /// Whether it ends only if somebody acts.
     pub(super) needs_intervention: bool,
 }
 
-fn permanent(reason: &str, message: String) -> ReadinessBlocker {
-    ReadinessBlocker {
+fn permanent(reason: &str, message: String) -> ConsumerNotReadyReason {
+    ConsumerNotReadyReason {
         reason: reason.to_owned(),
         message,
         needs_intervention: true,
     }
 }
 
-fn transient(reason: &str, message: String) -> ReadinessBlocker {
-    ReadinessBlocker {
+fn transient(reason: &str, message: String) -> ConsumerNotReadyReason {
+    ConsumerNotReadyReason {
         needs_intervention: false,
         ..permanent(reason, message)
     }
@@ -48,10 +48,10 @@ pub(super) struct ConsumerStatusContext<'a> {
     pub(super) consumer: &'a RaftConsumer,
     pub(super) observed: &'a ObservedRaftConsumer,
     pub(super) plan: &'a ConsumerReconcilePlan,
-    pub(super) failures: &'a StepFailureTracker,
+    pub(super) failures: &'a ReconcileFailureTracker,
 }
 
-impl WorkerPod {
+impl ObservedConsumerPod {
     fn problem(&self) -> Option<&DeliverProblem> {
         self.status.as_ref()?.problem.as_ref()
     }
@@ -64,7 +64,7 @@ impl WorkerPod {
 
 impl<'a> ConsumerStatusContext<'a> {
     /// The pods with the present spec.
-    pub(super) fn current(self) -> impl Iterator<Item = &'a WorkerPod> {
+    pub(super) fn current(self) -> impl Iterator<Item = &'a ObservedConsumerPod> {
         let workers = self.observed.workers.iter();
         workers.filter(move |worker| !worker.pod.deleting && worker.pod.revision == self.plan.revision)
     }
@@ -75,7 +75,7 @@ impl<'a> ConsumerStatusContext<'a> {
     }
 
     /// The first blocker; none if the spec is in effect. Causes are checked before their effects.
-    pub(super) fn blocker(self) -> Option<ReadinessBlocker> {
+    pub(super) fn blocker(self) -> Option<ConsumerNotReadyReason> {
         self.copy_blocker()
             .or_else(|| self.cluster_blocker())
             .or_else(|| self.objects_blocker())
@@ -87,7 +87,7 @@ impl<'a> ConsumerStatusContext<'a> {
         format!("RaftCluster {namespace}/{name}")
     }
 
-    fn copy_blocker(self) -> Option<ReadinessBlocker> {
+    fn copy_blocker(self) -> Option<ConsumerNotReadyReason> {
         let original = copy::original(self.consumer, self.observed)?;
         let message = format!(
             "this is a copy of RaftConsumer {original}, and stays stopped so that it does not deliver the operations of {} once more: \
@@ -97,7 +97,7 @@ impl<'a> ConsumerStatusContext<'a> {
         Some(permanent("CopyOfAnotherConsumer", message))
     }
 
-    fn cluster_blocker(self) -> Option<ReadinessBlocker> {
+    fn cluster_blocker(self) -> Option<ConsumerNotReadyReason> {
         let cluster = self.cluster();
         match &self.observed.cluster {
             ReferencedCluster::Unwatched => Some(permanent(
@@ -131,7 +131,7 @@ impl<'a> ConsumerStatusContext<'a> {
         }
     }
 
-    fn objects_blocker(self) -> Option<ReadinessBlocker> {
+    fn objects_blocker(self) -> Option<ConsumerNotReadyReason> {
         if self.observed.has_leftover(self.consumer) {
             let message = "waits until the objects of a deleted RaftConsumer of the same name are gone";
             return Some(transient(ROLLING_OUT, message.to_owned()));
@@ -152,7 +152,7 @@ impl<'a> ConsumerStatusContext<'a> {
         Some(kind(failure.reason, failure.message.clone()))
     }
 
-    fn pods_blocker(self) -> Option<ReadinessBlocker> {
+    fn pods_blocker(self) -> Option<ConsumerNotReadyReason> {
         let wanted = usize::try_from(self.consumer.spec.replicas).unwrap_or(0);
         // A pod on a dead Kubernetes node stays beyond its grace period.
         let workers = self.observed.workers.iter();
@@ -183,7 +183,7 @@ impl<'a> ConsumerStatusContext<'a> {
         Some(rejected.or_else(of_worker).unwrap_or_else(rolling_out))
     }
 
-    fn worker_blocker(self, worker: &WorkerPod) -> Option<ReadinessBlocker> {
+    fn worker_blocker(self, worker: &ObservedConsumerPod) -> Option<ConsumerNotReadyReason> {
         let pod = &worker.pod.name;
         if let Some(problem) = &worker.pod.problem {
             let advice = match &self.consumer.spec.http.url_secret_name {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::ConsumerController;
 use crate::controller::observe::listener::NamespacedName;
-use crate::controller::observe::nodes::NodeReport;
+use crate::controller::observe::nodes::LatestNodeStatusReport;
 use crate::controller::observe::{ownership, status_page, stored};
 use crate::controller::view::container::{PodProblem, cause_of_end};
 use crate::controller::view::pod::PodView;
@@ -43,7 +43,7 @@ pub(super) enum ReferencedCluster {
 
 /// A pod of a consumer.
 #[derive(Debug, Clone, Default)]
-pub(super) struct WorkerPod {
+pub(super) struct ObservedConsumerPod {
     pub(super) pod: PodView,
     /// The pod's recent status; none if it was not queried, or has not responded.
     pub(super) status: Option<DeliverStatus>,
@@ -57,7 +57,7 @@ pub(super) struct ObservedRaftConsumer {
     pub(super) config_map: Option<Value>,
     pub(super) deployment: Option<Value>,
     /// Its pods that have not ended, by name.
-    pub(super) workers: Vec<WorkerPod>,
+    pub(super) workers: Vec<ObservedConsumerPod>,
 }
 
 impl ObservedRaftConsumer {
@@ -115,7 +115,7 @@ impl ConsumerObserver {
             let object = cache.object(kind, &key.namespace, &names::consumer(&key.name))?;
             Some(json!(*object))
         };
-        let worker = |pod: PodView| WorkerPod {
+        let worker = |pod: PodView| ObservedConsumerPod {
             status: self.responses.get(&pod.uid).map(|(status, _)| status.clone()),
             pod,
         };
@@ -205,7 +205,7 @@ pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<PodView> {
     if status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
         return None;
     }
-    let mut view = PodView::new(pod, NodeReport::Pending, now);
+    let mut view = PodView::new(pod, LatestNodeStatusReport::Pending, now);
     // A container that crashes again and again is reported as terminated for much of the time.
     let mut containers = status
         .iter()

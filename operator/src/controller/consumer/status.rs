@@ -9,12 +9,12 @@ use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use raftlog_health::{DeliverConsumerStats, DeliverStatus, EndpointState};
 
-use super::blocker::{ConsumerStatusContext, ReadinessBlocker};
-use crate::controller::observe::stored::ResourceRejection;
-use crate::controller::report::condition::{self, ConditionState, RECONCILING, STALLED};
+use super::blocker::{ConsumerNotReadyReason, ConsumerStatusContext};
+use crate::controller::observe::stored::CustomResourceRejection;
+use crate::controller::report::condition::{self, RECONCILING, STALLED, StatusConditionValue};
 use crate::crd::consumer::RaftConsumerStatus;
 use crate::resources::consumer::name_in_cluster;
-use crate::resources::meta::{WorkloadComponent, selector_text};
+use crate::resources::meta::{KubeAppComponent, selector_text};
 use crate::resources::names::{self, CONSUMER_PORT};
 use crate::text::excerpt;
 
@@ -28,7 +28,7 @@ const FAILING_SECONDS: u64 = 30;
 /// blockers are transient when objects are applied together, and `GitOps` tools stop waiting at Stalled.
 pub(super) fn status(
     context: ConsumerStatusContext<'_>,
-    blocker: Option<&ReadinessBlocker>,
+    blocker: Option<&ConsumerNotReadyReason>,
     has_lasted: bool,
     last: &RaftConsumerStatus,
     now: Timestamp,
@@ -42,12 +42,12 @@ pub(super) fn status(
     let figures = report.map(|(_, figures)| figures);
     let permanent = blocker.filter(|_| has_lasted);
     let stalling = permanent.filter(|blocker| blocker.needs_intervention);
-    let of = |kind, is, blocker: &ReadinessBlocker| {
-        ConditionState::new(kind, is, &blocker.reason, &blocker.message)
+    let of = |kind, is, blocker: &ConsumerNotReadyReason| {
+        StatusConditionValue::new(kind, is, &blocker.reason, &blocker.message)
     };
     let in_effect = |kind, is| match wanted {
-        0 => ConditionState::new(kind, is, PAUSED, "spec.replicas is 0, so nothing is delivered"),
-        _ => ConditionState::new(
+        0 => StatusConditionValue::new(kind, is, PAUSED, "spec.replicas is 0, so nothing is delivered"),
+        _ => StatusConditionValue::new(
             kind,
             is,
             "Running",
@@ -66,7 +66,7 @@ pub(super) fn status(
         ),
         stalling.map_or_else(
             || {
-                ConditionState::new(
+                StatusConditionValue::new(
                     STALLED,
                     false,
                     "NoObstacle",
@@ -84,7 +84,7 @@ pub(super) fn status(
         replicas: i32::try_from(workers.filter(|worker| !worker.pod.deleting).count()).unwrap_or(i32::MAX),
         ready_replicas: i32::try_from(ready).unwrap_or(i32::MAX),
         ready: format!("{ready}/{wanted}"),
-        selector: selector_text(consumer, WorkloadComponent::Consumer),
+        selector: selector_text(consumer, KubeAppComponent::Consumer),
         position: figures.and_then(|figures| figures.position.try_into().ok()),
         pending: figures.and_then(|figures| figures.pending?.try_into().ok()),
         oldest_pending_time: oldest.map(condition::whole_seconds).map(Time),
@@ -101,7 +101,7 @@ pub(super) fn status(
 fn delivery(
     context: ConsumerStatusContext<'_>,
     report: Option<(&DeliverStatus, &DeliverConsumerStats)>,
-) -> ConditionState {
+) -> StatusConditionValue {
     let consumer = context.consumer;
     let namespace = consumer.namespace().unwrap_or_default();
     let name = name_in_cluster(consumer);
@@ -110,7 +110,7 @@ fn delivery(
         let message = format!(
             "{problem}; run kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl consumer queues {name} for the errors"
         );
-        ConditionState::new(DEGRADED, true, reason, message)
+        StatusConditionValue::new(DEGRADED, true, reason, message)
     };
     let stalled = report.and_then(|(_, figures)| figures.stalled.as_deref());
     if stalled == Some("OUT_OF_RANGE") {
@@ -119,11 +119,11 @@ fn delivery(
     }
     if stalled == Some("CHUNK_DAMAGED") {
         let message = "the leader has the next operations in a damaged chunk: see the condition HistoryIncomplete of the RaftCluster";
-        return ConditionState::new(DEGRADED, true, "ChunkDamaged", message);
+        return StatusConditionValue::new(DEGRADED, true, "ChunkDamaged", message);
     }
     let Some((status, figures)) = report else {
         if consumer.spec.replicas == 0 {
-            return ConditionState::unknown(
+            return StatusConditionValue::unknown(
                 DEGRADED,
                 PAUSED,
                 "no pod runs that could report on the consumer",
@@ -132,7 +132,7 @@ fn delivery(
         let message = format!(
             "no pod has reported on the consumer: if ready pods stay silent, let the operator connect to their port {CONSUMER_PORT}"
         );
-        return ConditionState::unknown(DEGRADED, "NoStatus", message);
+        return StatusConditionValue::unknown(DEGRADED, "NoStatus", message);
     };
     let cause = status.last_failure.as_deref().map(excerpt);
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
@@ -165,14 +165,14 @@ fn delivery(
             "the consumer is paused, so nothing is delivered; to go on, run \
              kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl consumer resume {name}"
         );
-        ConditionState::new(DEGRADED, false, PAUSED, message)
+        StatusConditionValue::new(DEGRADED, false, PAUSED, message)
     } else if is_failing && is_late {
         degraded(
             "QueuesFailing",
             &format!("deliveries fail{cause}, and are retried"),
         )
     } else {
-        ConditionState::new(
+        StatusConditionValue::new(
             DEGRADED,
             false,
             "Fine",
@@ -183,7 +183,7 @@ fn delivery(
 
 /// The status of a RaftConsumer that the operator cannot serve. It has no statistics, which would be outdated.
 pub(super) fn rejected(
-    rejection: &ResourceRejection,
+    rejection: &CustomResourceRejection,
     generation: Option<i64>,
     last: &RaftConsumerStatus,
     now: Timestamp,
@@ -208,7 +208,7 @@ pub(super) fn rejected(
 pub(super) fn reports_blocker(
     status: &RaftConsumerStatus,
     generation: Option<i64>,
-    blocker: &ReadinessBlocker,
+    blocker: &ConsumerNotReadyReason,
 ) -> bool {
     status.observed_generation == generation
         && with_status(status, DEGRADED, "True").is_some_and(|degraded| degraded.reason == blocker.reason)

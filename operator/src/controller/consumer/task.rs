@@ -12,15 +12,15 @@ use super::blocker::ConsumerStatusContext;
 use super::observe::{ConsumerObserver, ObservedRaftConsumer};
 use super::plan::{APPLY, ConsumerReconcilePlan, plan};
 use super::{ConsumerController, raft_consumers, status};
-use crate::controller::apply::applier::StepApplier;
-use crate::controller::apply::failures::StepFailureTracker;
+use crate::controller::apply::applier::ReconcileStepApplier;
+use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::observe::listener::NamespacedName;
-use crate::controller::observe::stored::{self, ResourceRejection};
+use crate::controller::observe::stored::{self, CustomResourceRejection};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::step::ReconcileStep;
 use crate::controller::report::debounce::StateDebouncer;
 use crate::controller::report::memory::ReportedOomKills;
-use crate::controller::report::outcomes::StepOutcomeRecorder;
+use crate::controller::report::outcomes::ReconcileOutcomeRecorder;
 use crate::controller::report::reporter::{CACHED_WITHIN, STATUS, apply_status, record_status_write};
 use crate::controller::task::{BATCH_WINDOW, REQUEUE_AFTER_STEP};
 use crate::controller::view::memory::OomKill;
@@ -38,8 +38,8 @@ pub(super) struct ConsumerReconciler<'a> {
     key: &'a NamespacedName,
     generation: Option<i64>,
     observer: ConsumerObserver,
-    applier: StepApplier,
-    failures: StepFailureTracker,
+    applier: ReconcileStepApplier,
+    failures: ReconcileFailureTracker,
     /// The reason of the present blocker.
     blocker: StateDebouncer<String>,
     kills: ReportedOomKills,
@@ -53,8 +53,8 @@ impl<'a> ConsumerReconciler<'a> {
             key,
             generation: None,
             observer: ConsumerObserver::default(),
-            applier: StepApplier::new(controller.shared.client.clone(), key.namespace.clone(), uid),
-            failures: StepFailureTracker::default(),
+            applier: ReconcileStepApplier::new(controller.shared.client.clone(), key.namespace.clone(), uid),
+            failures: ReconcileFailureTracker::default(),
             blocker: StateDebouncer::default(),
             kills: ReportedOomKills::default(),
             written: None,
@@ -115,12 +115,12 @@ impl<'a> ConsumerReconciler<'a> {
         &mut self,
         object: &DynamicObject,
         last: &RaftConsumerStatus,
-    ) -> Result<(RaftConsumerStatus, Duration), ResourceRejection> {
+    ) -> Result<(RaftConsumerStatus, Duration), CustomResourceRejection> {
         let consumer: RaftConsumer = stored::parse(object)?;
         let (namespace, _) = cluster_of(&consumer);
         if let Some(message) = self.controller.watch_failure(namespace) {
             let reason = CANNOT_WATCH;
-            return Err(ResourceRejection { reason, message });
+            return Err(CustomResourceRejection { reason, message });
         }
         if !self.controller.is_complete(namespace)
             || !self.applier.sees_own_writes(&self.controller.shared.cache)
@@ -169,7 +169,7 @@ impl<'a> ConsumerReconciler<'a> {
         self.failures
             .retain(|subject| subject == STATUS || subjects.iter().any(|wanted| wanted == subject));
         let about = consumer.object_ref(&());
-        let mut outcomes = StepOutcomeRecorder {
+        let mut outcomes = ReconcileOutcomeRecorder {
             about: &about,
             failures: &mut self.failures,
             metrics: &self.controller.shared.metrics,

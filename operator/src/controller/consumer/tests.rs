@@ -9,11 +9,11 @@ use raftlog_health::{
 use serde_json::{Value, json};
 
 use super::blocker::ConsumerStatusContext;
-use super::observe::{ConsumerObserver, ObservedRaftConsumer, ReferencedCluster, WorkerPod, view};
+use super::observe::{ConsumerObserver, ObservedConsumerPod, ObservedRaftConsumer, ReferencedCluster, view};
 use super::plan::{ConsumerReconcilePlan, plan};
 use super::status;
-use crate::controller::apply::failures::StepFailureTracker;
-use crate::controller::view::files::FilesAnnotation;
+use crate::controller::apply::failures::ReconcileFailureTracker;
+use crate::controller::view::files::PodFilesDigestAnnotation;
 use crate::controller::view::pod::PodView;
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::RaftConsumerStatus;
@@ -59,7 +59,7 @@ impl RaftConsumerFixture {
             ..PodView::default()
         };
         let status = Some(worker_response());
-        world.observed.workers.push(WorkerPod { pod, status });
+        world.observed.workers.push(ObservedConsumerPod { pod, status });
         world
     }
 
@@ -67,7 +67,7 @@ impl RaftConsumerFixture {
         plan(&self.consumer, &self.observed, "raft-node:1")
     }
 
-    fn worker(&mut self) -> &mut WorkerPod {
+    fn worker(&mut self) -> &mut ObservedConsumerPod {
         &mut self.observed.workers[0]
     }
 
@@ -90,7 +90,7 @@ impl RaftConsumerFixture {
             consumer: &self.consumer,
             observed: &self.observed,
             plan: &self.plan(),
-            failures: &StepFailureTracker::default(),
+            failures: &ReconcileFailureTracker::default(),
         };
         let blocker = context.blocker();
         let last = RaftConsumerStatus::default();
@@ -198,7 +198,7 @@ fn the_image_is_that_of_the_operator_and_pods_fetch_a_new_ca() {
     let pod = &plan.objects[1].body.as_ref().unwrap()["spec"]["template"]["spec"];
     assert_eq!(pod["containers"][0]["image"], "raft-node:1");
     let files = crate::resources::meta::digest(&json!("ca"));
-    world.worker().pod.files = FilesAnnotation::new(Some(&files), Timestamp::UNIX_EPOCH);
+    world.worker().pod.files = PodFilesDigestAnnotation::new(Some(&files), Timestamp::UNIX_EPOCH);
     assert_eq!(world.plan().housekeeping.len(), 0);
     world.observed.config_map = config_map(&world.consumer, &WorkerTransport::Tls("new".into())).body;
     assert_eq!(world.plan().housekeeping.len(), 1);

@@ -22,7 +22,7 @@ pub type AccessFileHashes = [String; 2];
 
 /// Whether a pod applies the wanted rules; the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AccessRulesState {
+pub enum AccessRulesRolloutState {
     /// It applies other rules, or has not confirmed the change yet.
     NotApplied,
     /// It does not respond.
@@ -37,30 +37,30 @@ pub enum AccessRulesState {
 
 /// Polls the pods of one cluster.
 #[derive(Debug, Default)]
-pub struct AccessRulesPoller {
+pub struct AccessRulesRolloutPoller {
     /// By the UID of the pod.
-    pods: BTreeMap<String, AccessRulesQuery>,
+    pods: BTreeMap<String, AccessRulesRolloutCheck>,
 }
 
 /// The repeated query whether one pod applies one version of the rules.
 #[derive(Debug)]
-struct AccessRulesQuery {
+struct AccessRulesRolloutCheck {
     wanted: AccessFileHashes,
-    response: AccessRulesState,
+    response: AccessRulesRolloutState,
     since: Instant,
     queried_at: Option<Instant>,
     /// At most one request. It is aborted when this is dropped.
-    running: JoinSet<AccessRulesState>,
+    running: JoinSet<AccessRulesRolloutState>,
 }
 
-impl AccessRulesPoller {
+impl AccessRulesRolloutPoller {
     /// Starts the requests that are due; returns the responses by node number. A pod that starts later reads the latest rules.
     pub fn update(
         &mut self,
         pods: &BTreeMap<u32, PodView>,
         wanted: Option<&AccessFileHashes>,
         now: Instant,
-    ) -> BTreeMap<u32, AccessRulesState> {
+    ) -> BTreeMap<u32, AccessRulesRolloutState> {
         let mut last = std::mem::take(&mut self.pods);
         let running = pods.iter().filter(|(_, pod)| pod.started || pod.node.is_some());
         let responses = running.filter_map(|(node, pod)| {
@@ -68,11 +68,11 @@ impl AccessRulesPoller {
             let ip = pod.ip.as_ref()?.parse().ok()?;
             let mut request = match last.remove(&pod.uid) {
                 Some(request) if request.wanted == *wanted => request,
-                Some(request) if request.response == AccessRulesState::Applied => {
-                    AccessRulesQuery::new(wanted, AccessRulesState::NotApplied, now)
+                Some(request) if request.response == AccessRulesRolloutState::Applied => {
+                    AccessRulesRolloutCheck::new(wanted, AccessRulesRolloutState::NotApplied, now)
                 }
-                Some(request) => AccessRulesQuery::new(wanted, request.response, now),
-                None => AccessRulesQuery::new(wanted, AccessRulesState::Pending, now),
+                Some(request) => AccessRulesRolloutCheck::new(wanted, request.response, now),
+                None => AccessRulesRolloutCheck::new(wanted, AccessRulesRolloutState::Pending, now),
             };
             request.update(ip, now);
             let response = request.response;
@@ -90,8 +90,8 @@ impl AccessRulesPoller {
     }
 }
 
-impl AccessRulesQuery {
-    fn new(wanted: &AccessFileHashes, response: AccessRulesState, now: Instant) -> Self {
+impl AccessRulesRolloutCheck {
+    fn new(wanted: &AccessFileHashes, response: AccessRulesRolloutState, now: Instant) -> Self {
         Self {
             wanted: wanted.clone(),
             response,
@@ -102,7 +102,7 @@ impl AccessRulesQuery {
     }
 
     fn is_open(&self) -> bool {
-        self.response < AccessRulesState::Unreported
+        self.response < AccessRulesRolloutState::Unreported
     }
 
     fn is_new(&self, now: Instant) -> bool {
@@ -122,18 +122,18 @@ impl AccessRulesQuery {
     }
 }
 
-async fn query_pod(ip: IpAddr, [of_node, of_replicator]: AccessFileHashes) -> AccessRulesState {
+async fn query_pod(ip: IpAddr, [of_node, of_replicator]: AccessFileHashes) -> AccessRulesRolloutState {
     let read = |port| status_page::read::<Value>(SocketAddr::new(ip, port).to_string(), RESPONSE_TIMEOUT);
     let (node, replicator) = tokio::join!(read(NODE_HTTP_PORT), read(REPLICATOR_HTTP_PORT));
     rules_state(node.as_ref(), &of_node).min(rules_state(replicator.as_ref(), &of_replicator))
 }
 
-fn rules_state(status: Option<&Value>, wanted: &str) -> AccessRulesState {
+fn rules_state(status: Option<&Value>, wanted: &str) -> AccessRulesRolloutState {
     match status.map(|status| status.pointer("/security/access_sha256")) {
-        None => AccessRulesState::Unresponsive,
-        Some(None) => AccessRulesState::Unreported,
-        Some(Some(hash)) if hash == wanted => AccessRulesState::Applied,
-        Some(Some(_)) => AccessRulesState::NotApplied,
+        None => AccessRulesRolloutState::Unresponsive,
+        Some(None) => AccessRulesRolloutState::Unreported,
+        Some(Some(hash)) if hash == wanted => AccessRulesRolloutState::Applied,
+        Some(Some(_)) => AccessRulesRolloutState::NotApplied,
     }
 }
 
@@ -146,13 +146,19 @@ mod tests {
     #[test]
     fn only_the_wanted_hash_confirms_the_rules() {
         for (security, expected) in [
-            (json!({"access_sha256": "new"}), AccessRulesState::Applied),
-            (json!({"access_sha256": "old"}), AccessRulesState::NotApplied),
-            (json!({"access_sha256": null}), AccessRulesState::NotApplied),
-            (json!({"access_rules": true}), AccessRulesState::Unreported),
+            (json!({"access_sha256": "new"}), AccessRulesRolloutState::Applied),
+            (
+                json!({"access_sha256": "old"}),
+                AccessRulesRolloutState::NotApplied,
+            ),
+            (
+                json!({"access_sha256": null}),
+                AccessRulesRolloutState::NotApplied,
+            ),
+            (json!({"access_rules": true}), AccessRulesRolloutState::Unreported),
         ] {
             assert_eq!(rules_state(Some(&json!({"security": security})), "new"), expected);
         }
-        assert_eq!(rules_state(None, "new"), AccessRulesState::Unresponsive);
+        assert_eq!(rules_state(None, "new"), AccessRulesRolloutState::Unresponsive);
     }
 }

@@ -35,7 +35,7 @@ pub struct ArchiverStatus {
 
 /// The archive of a cluster, as far as the operator knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ArchiveView {
+pub struct ObservedArchiveState {
     /// The latest status; none before the first response.
     pub status: Option<ArchiverStatus>,
     /// The time for which the archiver has not responded.
@@ -61,7 +61,7 @@ pub struct ArchiverPoller {
 
 impl ArchiverPoller {
     /// Starts a request if it is due; returns the present view. `committed` is the last committed operation.
-    pub fn update(&mut self, host: &str, committed: Option<u64>, now: Instant) -> ArchiveView {
+    pub fn update(&mut self, host: &str, committed: Option<u64>, now: Instant) -> ObservedArchiveState {
         while let Some(ended) = self.running.try_join_next() {
             if let Ok(Some(mut status)) = ended {
                 self.responded = Some(now);
@@ -98,7 +98,7 @@ impl ArchiverPoller {
         }
         let since = *self.responded.get_or_insert(now);
         let archived = self.latest.as_ref().and_then(|status| status.index).unwrap_or(0);
-        ArchiveView {
+        ObservedArchiveState {
             lag: self.lag_tracker.update(archived, committed, now),
             unresponsive_for: elapsed(since),
             failing_for: self.failing_since.map_or(Duration::ZERO, elapsed),

@@ -20,7 +20,7 @@ use super::listener::{KubeWatchListener, NamespacedName};
 use super::stored::raft_clusters;
 use super::watches::{KubeWatchHandle, KubeWatchMonitor};
 use crate::resources::meta::{
-    COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, SELECTOR, WorkloadComponent,
+    COMPONENT, FILES, INSTANCE, KubeAppComponent, RESTARTED_AT, REVISION, SELECTOR,
 };
 use crate::resources::tls::CA;
 use crate::resources::{KubeObjectKind, names};
@@ -123,11 +123,11 @@ impl KubeObjectCache {
 
     /// The pods of a RaftConsumer, in no order.
     pub fn workers(&self, key: &NamespacedName) -> Vec<Arc<Pod>> {
-        self.pods_of(key, &[WorkloadComponent::Consumer])
+        self.pods_of(key, &[KubeAppComponent::Consumer])
     }
 
     /// The pods of these components of a resource, in no order.
-    pub fn pods_of(&self, key: &NamespacedName, components: &[WorkloadComponent]) -> Vec<Arc<Pod>> {
+    pub fn pods_of(&self, key: &NamespacedName, components: &[KubeAppComponent]) -> Vec<Arc<Pod>> {
         let mut pods = self.pods.state();
         pods.retain(|pod| {
             pod.metadata.namespace.as_ref() == Some(&key.namespace)
@@ -197,7 +197,7 @@ where
 /// Removes fields that the operator does not read, to save memory.
 fn trim_object(object: &mut DynamicObject) {
     // The status of a RaftConsumer's Deployment says why it has no pods.
-    let is_read = has_label(object, COMPONENT, WorkloadComponent::Consumer.name());
+    let is_read = has_label(object, COMPONENT, KubeAppComponent::Consumer.name());
     if let Some(data) = object.data.as_object_mut().filter(|_| !is_read) {
         data.remove("status");
     }

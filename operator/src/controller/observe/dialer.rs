@@ -18,7 +18,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The protocols that the operator tries when it connects.
 #[derive(Debug, Clone, Default)]
-pub enum DialMode {
+pub enum PodDialTlsMode {
     /// By plaintext.
     #[default]
     Plaintext,
@@ -28,13 +28,13 @@ pub enum DialMode {
     Tls(TlsClient),
 }
 
-/// Connects to the nodes of one cluster. Clones share their [`DialMode`].
+/// Connects to the nodes of one cluster. Clones share their [`PodDialTlsMode`].
 #[derive(Debug, Clone, Default)]
-pub struct PodDialer(Arc<Mutex<DialMode>>);
+pub struct PodDialer(Arc<Mutex<PodDialTlsMode>>);
 
 impl PodDialer {
     /// Connects in this way from now on. Open connections stay.
-    pub fn set(&self, dial: DialMode) {
+    pub fn set(&self, dial: PodDialTlsMode) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = dial;
     }
 
@@ -50,9 +50,9 @@ impl PodDialer {
     pub async fn connect_to(&self, address: SocketAddr) -> anyhow::Result<Channel> {
         let dial = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match dial {
-            DialMode::Plaintext => connect(address, None).await,
-            DialMode::Tls(client) => connect(address, Some(client)).await,
-            DialMode::TlsOrPlaintext(client) => match connect(address, Some(client)).await {
+            PodDialTlsMode::Plaintext => connect(address, None).await,
+            PodDialTlsMode::Tls(client) => connect(address, Some(client)).await,
+            PodDialTlsMode::TlsOrPlaintext(client) => match connect(address, Some(client)).await {
                 Ok(channel) => Ok(channel),
                 Err(_) => connect(address, None).await,
             },

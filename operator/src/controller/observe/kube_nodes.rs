@@ -40,7 +40,7 @@ pub enum KubeNodeState {
 
 /// Whether a volume is tied to a Kubernetes node, according to the latest response of the API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VolumeBinding {
+pub enum VolumeKubeNodeAffinity {
     /// It cannot leave this Kubernetes node.
     Bound {
         /// That Kubernetes node.
@@ -67,7 +67,7 @@ pub struct VolumePlacementQuery {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumePlacements {
     /// The Kubernetes node of each volume.
-    pub by_volume: BTreeMap<String, VolumeBinding>,
+    pub by_volume: BTreeMap<String, VolumeKubeNodeAffinity>,
     /// Names of Kubernetes nodes that new pods could use.
     pub usable: Vec<String>,
 }
@@ -142,9 +142,9 @@ async fn query_placements(client: &Client, request: &VolumePlacementQuery) -> Vo
     for volume in &request.volumes {
         let response = match binding(client, volume).await {
             Ok(binding) => binding,
-            Err(error) => VolumeBinding::Unknown(excerpt(&error.to_string())),
+            Err(error) => VolumeKubeNodeAffinity::Unknown(excerpt(&error.to_string())),
         };
-        let failed = matches!(response, VolumeBinding::Unknown(_));
+        let failed = matches!(response, VolumeKubeNodeAffinity::Unknown(_));
         responses.by_volume.insert(volume.clone(), response);
         if failed {
             // The API server does not respond, so querying the other volumes might only take more timeouts.
@@ -195,18 +195,18 @@ fn is_cordoned(node: &Node) -> bool {
     })
 }
 
-async fn binding(client: &Client, volume: &str) -> Result<VolumeBinding, KubeApiError> {
+async fn binding(client: &Client, volume: &str) -> Result<VolumeKubeNodeAffinity, KubeApiError> {
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
     let volume = call(volumes.get_opt(volume)).await?;
     let Some(hostname) = volume.as_ref().and_then(only_hostname) else {
-        return Ok(VolumeBinding::Movable);
+        return Ok(VolumeKubeNodeAffinity::Movable);
     };
     let nodes: Api<Node> = Api::all(client.clone());
     let labelled = ListParams::default()
         .labels(&format!("{HOSTNAME}={hostname}"))
         .limit(1);
     let found = call(nodes.list(&labelled)).await?;
-    Ok(VolumeBinding::Bound {
+    Ok(VolumeKubeNodeAffinity::Bound {
         kube_node: state(hostname, found.items.first()),
         is_cordoned: found.items.iter().any(is_cordoned),
     })
@@ -359,7 +359,7 @@ mod tests {
         };
         assert_eq!(
             responses.by_volume,
-            BTreeMap::from([("a".to_owned(), VolumeBinding::Movable)])
+            BTreeMap::from([("a".to_owned(), VolumeKubeNodeAffinity::Movable)])
         );
         for (volumes, seconds, expected) in [
             (&["a"][..], 9, false),

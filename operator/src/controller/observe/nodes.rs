@@ -32,7 +32,7 @@ const FAILURES_MIN: u64 = 3;
 
 /// The latest report of a node.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub enum NodeReport {
+pub enum LatestNodeStatusReport {
     /// The first attempts to connect are in progress.
     #[default]
     Pending,
@@ -42,7 +42,7 @@ pub enum NodeReport {
     Status(Box<NodeStatus>),
 }
 
-type SharedNodeReports = Arc<Mutex<BTreeMap<u32, NodeReport>>>;
+type SharedNodeReports = Arc<Mutex<BTreeMap<u32, LatestNodeStatusReport>>>;
 
 /// The status streams of one cluster.
 #[derive(Debug)]
@@ -50,17 +50,17 @@ pub struct NodeStatusWatcher {
     dialer: PodDialer,
     reports: SharedNodeReports,
     wake: Arc<Notify>,
-    streams: BTreeMap<u32, StatusStreamHandle>,
+    streams: BTreeMap<u32, NodeStatusStreamHandle>,
 }
 
 #[derive(Debug)]
-struct StatusStreamHandle {
+struct NodeStatusStreamHandle {
     pod_uid: String,
     ip: String,
     task: AbortHandle,
 }
 
-impl Drop for StatusStreamHandle {
+impl Drop for NodeStatusStreamHandle {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -88,7 +88,7 @@ impl NodeStatusWatcher {
             return;
         }
         self.streams.remove(&node);
-        replace(&self.reports, node, NodeReport::Pending);
+        replace(&self.reports, node, LatestNodeStatusReport::Pending);
         if let Some((uid, ip)) = pod {
             let follower = follow(
                 node,
@@ -97,7 +97,7 @@ impl NodeStatusWatcher {
                 Arc::clone(&self.reports),
                 Arc::clone(&self.wake),
             );
-            let stream = StatusStreamHandle {
+            let stream = NodeStatusStreamHandle {
                 pod_uid: uid.to_owned(),
                 ip: ip.to_owned(),
                 task: tokio::spawn(follower).abort_handle(),
@@ -107,14 +107,14 @@ impl NodeStatusWatcher {
     }
 
     /// The latest report of a node.
-    pub fn report(&self, node: u32) -> NodeReport {
+    pub fn report(&self, node: u32) -> LatestNodeStatusReport {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.get(&node).cloned().unwrap_or_default()
     }
 }
 
 /// Replaces a node's report; returns whether more than indexes changed.
-fn replace(reports: &SharedNodeReports, node: u32, report: NodeReport) -> bool {
+fn replace(reports: &SharedNodeReports, node: u32, report: LatestNodeStatusReport) -> bool {
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
     let changed = reports.get(&node).is_none_or(|last| differs(last, &report));
     reports.insert(node, report);
@@ -133,9 +133,9 @@ async fn follow(node: u32, ip: String, dialer: PodDialer, reports: SharedNodeRep
             continue;
         }
         let report = if failing_since.elapsed() >= UNREACHABLE_AFTER {
-            NodeReport::Unreachable
+            LatestNodeStatusReport::Unreachable
         } else {
-            NodeReport::Pending
+            LatestNodeStatusReport::Pending
         };
         if replace(&reports, node, report) {
             wake.notify_one();
@@ -169,7 +169,7 @@ async fn read_stream(
             continue;
         };
         responded = true;
-        if replace(reports, node, NodeReport::Status(Box::new(status))) {
+        if replace(reports, node, LatestNodeStatusReport::Status(Box::new(status))) {
             wake.notify_one();
         }
     }
@@ -177,9 +177,9 @@ async fn read_stream(
 }
 
 /// Whether the reports differ in more than indexes.
-fn differs(last: &NodeReport, report: &NodeReport) -> bool {
+fn differs(last: &LatestNodeStatusReport, report: &LatestNodeStatusReport) -> bool {
     match (last, report) {
-        (NodeReport::Status(last), NodeReport::Status(status)) => {
+        (LatestNodeStatusReport::Status(last), LatestNodeStatusReport::Status(status)) => {
             without_indexes(last) != without_indexes(status)
         }
         (last, report) => last != report,
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_change_of_indexes_alone_wakes_no_task() {
         let report = |commit_index, term, contact| {
-            NodeReport::Status(Box::new(NodeStatus {
+            LatestNodeStatusReport::Status(Box::new(NodeStatus {
                 commit_index,
                 term,
                 progress: vec![MemberProgress {
@@ -271,8 +271,11 @@ mod tests {
         assert!(!differs(&report(5, 1, 10), &report(6, 1, 900)));
         assert!(differs(&report(5, 1, 10), &report(5, 2, 10)));
         assert!(differs(&report(5, 1, 10), &report(5, 1, 9_000)));
-        assert!(differs(&report(5, 1, 10), &NodeReport::Unreachable));
-        assert!(!differs(&NodeReport::Unreachable, &NodeReport::Unreachable));
+        assert!(differs(&report(5, 1, 10), &LatestNodeStatusReport::Unreachable));
+        assert!(!differs(
+            &LatestNodeStatusReport::Unreachable,
+            &LatestNodeStatusReport::Unreachable
+        ));
     }
 
     /// Under load, an executor may fail at every other operation for a moment.
@@ -284,7 +287,7 @@ mod tests {
                 attempts,
                 ..ExecutorFailure::default()
             });
-            NodeReport::Status(Box::new(NodeStatus {
+            LatestNodeStatusReport::Status(Box::new(NodeStatus {
                 replicator: Some(ReplicatorStatus {
                     connected: true,
                     executor: Some(ExecutorStatus {

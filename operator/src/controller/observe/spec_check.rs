@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listener::NamespacedName;
-use super::stored::{ResourceRejection, parse_cluster, raft_clusters};
+use super::stored::{CustomResourceRejection, parse_cluster, raft_clusters};
 use super::watches::{CANNOT_WATCH, WATCH_FAILURE_GRACE};
 use crate::api::call;
 use crate::crd::{RaftCluster, RaftClusterSpec};
@@ -19,13 +19,13 @@ use crate::text::excerpt;
 
 /// The check of one RaftCluster.
 #[derive(Debug, Default)]
-pub struct SpecCheck {
+pub struct ClusterSpecValidationCache {
     /// The cached object that was checked last, and the spec that the API server had for it, or why that is rejected.
-    checked: Option<(DynamicObject, Result<RaftClusterSpec, ResourceRejection>)>,
+    checked: Option<(DynamicObject, Result<RaftClusterSpec, CustomResourceRejection>)>,
     failing_since: Option<Instant>,
 }
 
-impl SpecCheck {
+impl ClusterSpecValidationCache {
     /// Returns `cached` with the spec that the API server stores, and without its status. Returns `None` while that spec cannot be read,
     /// for up to [`WATCH_FAILURE_GRACE`]. Only a new spec needs a call.
     pub async fn complete(
@@ -33,7 +33,7 @@ impl SpecCheck {
         client: &Client,
         key: &NamespacedName,
         cached: &DynamicObject,
-    ) -> Result<Option<RaftCluster>, ResourceRejection> {
+    ) -> Result<Option<RaftCluster>, CustomResourceRejection> {
         let spec = match &self.checked {
             Some((checked, spec))
                 if same_generation(checked, cached)
@@ -58,11 +58,11 @@ impl SpecCheck {
         }))
     }
 
-    fn wait(&mut self, cause: &anyhow::Error) -> Result<(), ResourceRejection> {
+    fn wait(&mut self, cause: &anyhow::Error) -> Result<(), CustomResourceRejection> {
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() < WATCH_FAILURE_GRACE {
             return Ok(());
         }
-        Err(ResourceRejection {
+        Err(CustomResourceRejection {
             reason: CANNOT_WATCH,
             message: format!(
                 "the operator cannot read the current spec, and changes nothing: {cause:#}; check the API server, and that the operator's \
@@ -87,7 +87,7 @@ async fn stored_spec(client: &Client, key: &NamespacedName, cached: &DynamicObje
     Ok(stored.data.get("spec").cloned().unwrap_or_default())
 }
 
-fn parse(cached: &DynamicObject, spec: Value) -> Result<RaftClusterSpec, ResourceRejection> {
+fn parse(cached: &DynamicObject, spec: Value) -> Result<RaftClusterSpec, CustomResourceRejection> {
     let mut object = cached.clone();
     if let Some(data) = object.data.as_object_mut().filter(|_| !spec.is_null()) {
         data.insert("spec".to_owned(), spec);

@@ -15,14 +15,14 @@ const FIELDS_LISTED_MAX: usize = 5;
 
 /// Why the operator cannot serve a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResourceRejection {
+pub struct CustomResourceRejection {
     /// Reason in conditions and Events.
     pub reason: &'static str,
     /// The cause, and what to do.
     pub message: String,
 }
 
-impl ResourceRejection {
+impl CustomResourceRejection {
     /// The spec breaks a rule of the CRD.
     pub fn invalid_spec(message: String) -> Self {
         Self {
@@ -73,9 +73,10 @@ pub fn parse_status<S: DeserializeOwned + Default>(object: &DynamicObject) -> S 
 }
 
 /// The object without its status, if its spec is valid.
-pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, ResourceRejection> {
+pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, CustomResourceRejection> {
     let cluster = parse(object)?;
-    validate(&cluster).map_err(|error| ResourceRejection::invalid_spec(format!("{error:#}; correct it")))?;
+    validate(&cluster)
+        .map_err(|error| CustomResourceRejection::invalid_spec(format!("{error:#}; correct it")))?;
     Ok(cluster)
 }
 
@@ -84,7 +85,7 @@ pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, ResourceReje
 /// The CRD may be newer than this operator. To ignore a field such as `tls` would report a cluster as ready that is not what its spec says.
 pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(
     object: &DynamicObject,
-) -> Result<K, ResourceRejection> {
+) -> Result<K, CustomResourceRejection> {
     let mut whole = json!(object);
     if let Some(object) = whole.as_object_mut() {
         object.remove("status");
@@ -92,7 +93,7 @@ pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(
     let mut unknown = Vec::new();
     let parsed =
         serde_ignored::deserialize(whole, |path| unknown.extend(spec_field(&path))).map_err(|error| {
-            ResourceRejection::invalid_spec(format!(
+            CustomResourceRejection::invalid_spec(format!(
                 "the {} cannot be parsed: {error}; correct it",
                 K::kind(&())
             ))
@@ -100,7 +101,7 @@ pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(
     if unknown.is_empty() {
         Ok(parsed)
     } else {
-        Err(ResourceRejection::unknown_fields(&unknown))
+        Err(CustomResourceRejection::unknown_fields(&unknown))
     }
 }
 

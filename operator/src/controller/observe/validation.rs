@@ -9,7 +9,7 @@ use crate::crd::RaftCluster;
 use crate::crd::access::PREFIX_RULES_ARE_OPEN;
 use crate::crd::clients::ArchiveSpec;
 use crate::crd::duration::DurationText;
-use crate::crd::replicator::{ExecuteOnSpec, HistorySpec, ReplicatorSpec};
+use crate::crd::replicator::{ExecutingReplicatorsSpec, HistoryRetentionSpec, ReplicatorSpec};
 use crate::resources::access::has_open_prefix_rules;
 
 /// The longest interval that the archiver accepts.
@@ -84,10 +84,10 @@ fn validate_replicator(spec: &ReplicatorSpec) -> anyhow::Result<()> {
             "spec.replicator.executor must name exactly one of log, none, http, exec and stateMachine: remove the others"
         );
     }
-    if executor.state_machine.is_some() && spec.execute_on == ExecuteOnSpec::Leader {
+    if executor.state_machine.is_some() && spec.execute_on == ExecutingReplicatorsSpec::Leader {
         bail!("spec.replicator.executeOn: leader cannot be combined with stateMachine: write everyNode");
     }
-    let HistorySpec {
+    let HistoryRetentionSpec {
         operations,
         age,
         bytes,

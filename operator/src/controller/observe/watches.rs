@@ -37,24 +37,24 @@ const EXPIRED: u16 = 410;
 
 /// Label `kind` of a watch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct WatchLabel {
+pub struct KubeWatchKindLabel {
     kind: String,
 }
 
 /// Labels `kind` and `verb` of a failed watch; the verb is list or watch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct WatchFailureLabel {
+pub struct KubeWatchFailureLabel {
     kind: String,
     verb: &'static str,
 }
 
 raftlog_metrics::declare! {
     /// Metrics of watches.
-    pub struct WatchMetrics {
+    pub struct KubeWatchMetrics {
         /// Watches that fail now, by kind; after 30 s the operator changes nothing until they work
-        pub failing: Family<WatchLabel, Gauge> = "raftlog_operator_watches_failing",
+        pub failing: Family<KubeWatchKindLabel, Gauge> = "raftlog_operator_watches_failing",
         /// Failed attempts to list or watch
-        pub failures: Family<WatchFailureLabel, Counter> = "raftlog_operator_watch_failures",
+        pub failures: Family<KubeWatchFailureLabel, Counter> = "raftlog_operator_watch_failures",
     }
 }
 
@@ -95,12 +95,12 @@ impl KubeWatchHealth {
 #[derive(Debug, Clone, Default)]
 pub struct KubeWatchMonitor {
     by_scope: Arc<Mutex<BTreeMap<KubeWatchScope, KubeWatchHealth>>>,
-    metrics: WatchMetrics,
+    metrics: KubeWatchMetrics,
 }
 
 impl KubeWatchMonitor {
     /// Counts failures in `metrics`.
-    pub fn new(metrics: WatchMetrics) -> Self {
+    pub fn new(metrics: KubeWatchMetrics) -> Self {
         Self {
             by_scope: Arc::default(),
             metrics,
@@ -246,7 +246,9 @@ impl KubeWatchHandle {
     fn record_failure(&self, verb: &'static str, code: Option<u16>, why: String, now: Instant) -> Duration {
         let kind = self.scope.kind.clone();
         let failures = &self.watches.metrics.failures;
-        failures.get_or_create(&WatchFailureLabel { kind, verb }).inc();
+        failures
+            .get_or_create(&KubeWatchFailureLabel { kind, verb })
+            .inc();
         let mut by_watched = self.watches.lock();
         let health = by_watched.entry(self.scope.clone()).or_default();
         let last = health.failure.as_ref();
@@ -324,8 +326,8 @@ fn no_response() -> BoxError {
     .into()
 }
 
-fn label(watched: &KubeWatchScope) -> WatchLabel {
-    WatchLabel {
+fn label(watched: &KubeWatchScope) -> KubeWatchKindLabel {
+    KubeWatchKindLabel {
         kind: watched.kind.clone(),
     }
 }
@@ -365,9 +367,9 @@ mod tests {
     use crate::resources::KubeObjectKind;
 
     #[derive(Default)]
-    struct MockWatchListener(Mutex<u32>);
+    struct MockKubeWatchListener(Mutex<u32>);
 
-    impl KubeWatchListener for MockWatchListener {
+    impl KubeWatchListener for MockKubeWatchListener {
         fn spec_changed(&self, _: NamespacedName) {}
         fn object_changed(&self, _: NamespacedName) {}
         fn all_changed(&self) {
@@ -389,9 +391,9 @@ mod tests {
 
     #[test]
     fn a_watch_is_reported_after_thirty_seconds_and_recovers_by_itself() {
-        let metrics = WatchMetrics::default();
+        let metrics = KubeWatchMetrics::default();
         let watches = KubeWatchMonitor::new(metrics.clone());
-        let wakes = Arc::new(MockWatchListener::default());
+        let wakes = Arc::new(MockKubeWatchListener::default());
         let listener: Arc<dyn KubeWatchListener> = Arc::clone(&wakes) as Arc<dyn KubeWatchListener>;
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
@@ -440,7 +442,7 @@ mod tests {
     #[test]
     fn the_first_list_is_awaited_until_it_has_failed_for_too_long() {
         let watches = KubeWatchMonitor::default();
-        let listener: Arc<dyn KubeWatchListener> = Arc::new(MockWatchListener::default());
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(MockKubeWatchListener::default());
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let clusters = watches.add(&raft_clusters(), None, &listener);
@@ -463,7 +465,7 @@ mod tests {
     #[test]
     fn pauses_grow_up_to_ten_seconds() {
         let watches = KubeWatchMonitor::default();
-        let listener: Arc<dyn KubeWatchListener> = Arc::new(MockWatchListener::default());
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(MockKubeWatchListener::default());
         let watch = watches.add(&raft_clusters(), None, &listener);
         let now = Instant::now();
         let pauses: Vec<u64> = (0..40)

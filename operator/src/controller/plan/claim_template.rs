@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 
 use super::step::ReconcileStep;
-use super::{DesiredRaftCluster, PlanRuleDecision, growth, requests};
+use super::{DesiredRaftCluster, ReconcileRuleDecision, growth, requests};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
 use crate::quantity::{self, bytes};
@@ -23,14 +23,14 @@ pub(super) fn replace(
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
     successor: impl FnOnce(&ClaimTemplate) -> DesiredKubeObject,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let wanted = wanted(desired, observed);
     let set = observed.stateful_set.as_ref();
     let Some(set) = set.filter(|_| !is_prepared(desired, observed)) else {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     };
     if set.deleting {
-        return PlanRuleDecision::Wait("waits until its StatefulSet is created again".into());
+        return ReconcileRuleDecision::Wait("waits until its StatefulSet is created again".into());
     }
     // Templates that are too large are not recorded.
     let good = observed.record.good_template.as_ref();
@@ -38,9 +38,9 @@ pub(super) fn replace(
     let is_settled = set.revision.as_deref() == revision && is_known;
     let is_calm = observed.has_no_volume() || (raft.leader.is_some() && !raft.is_changing());
     if !is_settled || !is_calm {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     }
-    PlanRuleDecision::Do(ReconcileStep::ReplaceStatefulSet {
+    ReconcileRuleDecision::Do(ReconcileStep::ReplaceStatefulSet {
         name: desired.cluster.name_any(),
         uid: set.uid.clone(),
         successor: successor(&wanted),

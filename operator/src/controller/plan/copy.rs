@@ -8,7 +8,7 @@ use raftlog_net::home::NamespacedRaftClusterName;
 use serde_json::Value;
 
 use super::step::ReconcileStep;
-use super::{ClusterReconcilePlan, DesiredRaftCluster, PlanProblem, converge};
+use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem, converge};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::pod::PodView;
@@ -58,7 +58,7 @@ pub(super) fn halt_plan(
         objects: plan.objects,
         housekeeping,
         waiting_for: Some("waits until this copy has an ID of its own: see Stalled".into()),
-        problem: Some(PlanProblem {
+        problem: Some(ReconcilePlanProblem {
             reason: COPY,
             message,
         }),

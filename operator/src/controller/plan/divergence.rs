@@ -1,7 +1,7 @@
 //! Stops a rollout during which state machines have diverged: the pods with the old template may have the only right state. A later change
 //! of the template is the user's response to that and proceeds, and so does a return to the last template that worked.
 
-use super::PlanProblem;
+use super::ReconcilePlanProblem;
 use super::template::ChosenPodTemplate;
 use crate::controller::view::ObservedRaftCluster;
 use crate::resources::pod;
@@ -30,7 +30,7 @@ pub(super) fn stop(chosen: &mut ChosenPodTemplate, observed: &ObservedRaftCluste
     if updated < observed.pods.len() {
         chosen.is_paused = true;
         chosen.wants_rollout = false;
-        chosen.problem = Some(PlanProblem {
+        chosen.problem = Some(ReconcilePlanProblem {
             reason: "RolloutStopped",
             message: "the rollout stopped, as state machines gave different results or outputs (see the condition StateDiverged): \
                       return to the previous spec, or correct the state machine; to continue with this version, change podAnnotations"

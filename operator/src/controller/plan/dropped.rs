@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use kube::ResourceExt as _;
 
-use super::PlanProblem;
+use super::ReconcilePlanProblem;
 use super::template::ChosenPodTemplate;
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
@@ -29,7 +29,7 @@ pub(super) fn pause(chosen: &mut ChosenPodTemplate, cluster: &RaftCluster, obser
     {
         chosen.is_paused = true;
         chosen.wants_rollout = false;
-        chosen.problem = Some(PlanProblem {
+        chosen.problem = Some(ReconcilePlanProblem {
             reason: "RolloutStopped",
             message: format!("the rollout is paused, as {}", describe(cluster, pod, fields)),
         });

@@ -11,13 +11,13 @@ use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 use serde_json::{Value, json};
 
-use super::{ClusterReconcilePlan, DesiredRaftCluster, PlanProblem, labels};
+use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem, labels};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
-use crate::crd::executor::{ExecutorSpec, NoneExecutorSpec};
+use crate::crd::executor::{ExecutorSpec, NoopExecutorSpec};
 use crate::crd::prunable::PRUNABLE;
-use crate::resources::fields::SpecFieldRecord;
+use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
@@ -54,7 +54,7 @@ pub fn infer_legacy_record(
     good_template: Option<&Value>,
     access_file: Option<&Value>,
     has_archiver: bool,
-) -> SpecFieldRecord {
+) -> SpecFieldPresenceRecord {
     let origin = PodTemplateOrigin::of(set);
     // An older operator rewrites the template first. The last template that worked stays until it has restarted all pods.
     let earlier = good_template.filter(|_| origin.by_operator);
@@ -81,18 +81,18 @@ pub fn infer_legacy_record(
     let fields = of_flags
         .map(|(_, field)| *field)
         .chain(others.into_iter().flatten());
-    SpecFieldRecord {
+    SpecFieldPresenceRecord {
         generation: origin.generation.unwrap_or_default(),
         present: fields.map(|field| (field.to_owned(), String::new())).collect(),
         retains_all: has_flag("--retain-all").then_some(true),
-        ..SpecFieldRecord::default()
+        ..SpecFieldPresenceRecord::default()
     }
 }
 
 /// Repairs an `executor` that is empty. Every CRD rejects an empty one, so its content was pruned. If that was `none`, it is put back,
 /// because `none` has no settings that could be lost. For any other executor this fails: a guess could count operations as executed that
 /// were to be delivered.
-pub fn restore_executor(cluster: &mut RaftCluster, last: &SpecFieldRecord) -> anyhow::Result<()> {
+pub fn restore_executor(cluster: &mut RaftCluster, last: &SpecFieldPresenceRecord) -> anyhow::Result<()> {
     let executor = cluster.spec.replicator.executor.as_mut();
     if let Some(executor) = executor.filter(|executor| **executor == ExecutorSpec::default()) {
         ensure!(
@@ -100,7 +100,7 @@ pub fn restore_executor(cluster: &mut RaftCluster, last: &SpecFieldRecord) -> an
             "spec.replicator.executor must name exactly one executor, but is empty, as happens when a rollback installs an older CRD: \
              install the CRD of this operator, and apply your manifest again"
         );
-        executor.none = Some(NoneExecutorSpec {});
+        executor.none = Some(NoopExecutorSpec {});
     }
     Ok(())
 }
@@ -108,7 +108,7 @@ pub fn restore_executor(cluster: &mut RaftCluster, last: &SpecFieldRecord) -> an
 /// The fields that a user has removed from the spec since `last`, provided that the CRD has them now, which the caller checks. `is_witness`
 /// says whether this process has followed the spec since `last`. If it has not, an older CRD may have come and gone, and only a single edit
 /// that changed nothing else proves a removal.
-pub fn removed(last: &SpecFieldRecord, cluster: &RaftCluster, is_witness: bool) -> BTreeSet<String> {
+pub fn removed(last: &SpecFieldPresenceRecord, cluster: &RaftCluster, is_witness: bool) -> BTreeSet<String> {
     let edits = generation(cluster).saturating_sub(last.generation);
     let spec = json!(cluster.spec);
     let is_only_change = |without: &String| edits == 1 && *without == digest(&spec);
@@ -120,11 +120,11 @@ pub fn removed(last: &SpecFieldRecord, cluster: &RaftCluster, is_witness: bool) 
 
 /// The record for the present spec. `removed` are the fields that a user has removed since `last`.
 pub fn next(
-    last: &SpecFieldRecord,
+    last: &SpecFieldPresenceRecord,
     cluster: &RaftCluster,
     observed: &ObservedRaftCluster,
     removed: &BTreeSet<String>,
-) -> SpecFieldRecord {
+) -> SpecFieldPresenceRecord {
     let spec = json!(cluster.spec);
     let is_restore_due =
         matches!(observed.record.restore, None | Some(BootstrapRestoreState::Due)) && !observed.is_formed();
@@ -142,7 +142,7 @@ pub fn next(
     let sent: Vec<String> = sent.map(str::to_owned).collect();
     let lost = known.chain(&last.lost).chain(&sent);
     let lost = lost.filter(|field| is_missing(field, &spec) && counts(field));
-    let mut record = SpecFieldRecord {
+    let mut record = SpecFieldPresenceRecord {
         generation: generation(cluster),
         present: present
             .map(|field| (field.to_owned(), digest_without(&spec, field)))
@@ -188,7 +188,7 @@ fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &ObservedRaf
 }
 
 /// If the spec has no `retention`, fills in the recorded value of `retention.all`.
-pub fn complete(cluster: &mut RaftCluster, record: &SpecFieldRecord) {
+pub fn complete(cluster: &mut RaftCluster, record: &SpecFieldPresenceRecord) {
     let retention = &mut cluster.spec.replicator.retention;
     if !retention.keeps_all() && !retention.drops() {
         retention.all = record.retains_all;
@@ -215,7 +215,7 @@ pub(super) fn halt_plan(
     Some(ClusterReconcilePlan {
         objects: vec![record.resource(desired.cluster)],
         housekeeping: labels::labels(desired, observed, raft),
-        problem: Some(PlanProblem {
+        problem: Some(ReconcilePlanProblem {
             reason: FIELDS_LOST,
             message,
         }),

@@ -6,7 +6,7 @@ use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::{BootstrapRequest, Member, NodeStatus};
 
 use super::step::ReconcileStep;
-use super::{DesiredRaftCluster, PlanProblem, PlanRuleDecision};
+use super::{DesiredRaftCluster, ReconcilePlanProblem, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::hex;
 use crate::resources::names::{self, CLIENT_PORT, PEER_PORT};
@@ -19,30 +19,33 @@ pub(super) fn form(
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
     replicas: u32,
-) -> (Option<ClusterFormationRecord>, PlanRuleDecision) {
+) -> (Option<ClusterFormationRecord>, ReconcileRuleDecision) {
     let recorded = observed.record.formation.clone();
     let unformed = unformed(observed, replicas);
     let all_unformed = are_all_unformed(&unformed, replicas);
     match &recorded {
         Some(formation) if all_unformed && formation.members != unformed => {
             let formation = new_formation(desired, unformed);
-            (Some(formation), PlanRuleDecision::Pass)
+            (Some(formation), ReconcileRuleDecision::Pass)
         }
         Some(formation) => {
             let verdict = bootstrap(desired, formation, observed, raft);
             (recorded, verdict)
         }
-        None if all_unformed => (Some(new_formation(desired, unformed)), PlanRuleDecision::Pass),
+        None if all_unformed => (
+            Some(new_formation(desired, unformed)),
+            ReconcileRuleDecision::Pass,
+        ),
         None if raft.leader.is_none() => {
             let why = waits_for(desired, observed, replicas);
-            (recorded, PlanRuleDecision::Wait(why))
+            (recorded, ReconcileRuleDecision::Wait(why))
         }
-        None => (recorded, PlanRuleDecision::Pass),
+        None => (recorded, ReconcileRuleDecision::Pass),
     }
 }
 
 /// Reports that the cluster had data and that no node holds them now. Forming a new cluster would abandon them.
-pub(super) fn lost_data(observed: &ObservedRaftCluster, replicas: u32) -> Option<PlanProblem> {
+pub(super) fn lost_data(observed: &ObservedRaftCluster, replicas: u32) -> Option<ReconcilePlanProblem> {
     if !are_all_unformed(&unformed(observed, replicas), replicas) {
         return None;
     }
@@ -63,7 +66,7 @@ pub(super) fn lost_data(observed: &ObservedRaftCluster, replicas: u32) -> Option
         ),
         (None, None) => return None,
     };
-    Some(PlanProblem {
+    Some(ReconcilePlanProblem {
         reason: "DataLost",
         message,
     })
@@ -92,7 +95,10 @@ fn unformed(observed: &ObservedRaftCluster, replicas: u32) -> BTreeMap<u32, Stri
 }
 
 /// Reports that pods hold data of different clusters. Users have to decide which data to keep.
-pub(super) fn mixed_data(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<PlanProblem> {
+pub(super) fn mixed_data(
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Option<ReconcilePlanProblem> {
     let mut by_id: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     let formed = observed
         .pods
@@ -126,7 +132,7 @@ pub(super) fn mixed_data(observed: &ObservedRaftCluster, raft: &RaftStatusView<'
             by_id.iter().map(holders).collect::<Vec<_>>().join(", ")
         ),
     };
-    Some(PlanProblem {
+    Some(ReconcilePlanProblem {
         reason: "ForeignData",
         message,
     })
@@ -138,7 +144,7 @@ fn bootstrap(
     formation: &ClusterFormationRecord,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let listed = formation.members.iter().find_map(|(node, id)| {
         let status = observed.pods.get(node)?.node.as_ref()?;
         (status.cluster_id == 0 && hex(status.member_id) == *id).then_some((*node, status))
@@ -147,19 +153,21 @@ fn bootstrap(
     let other =
         formed.find(|status| status.cluster_id != 0 && hex(status.cluster_id) != formation.cluster_id);
     match (listed, raft.leader) {
-        (Some((_, status)), Some(_)) if raft.member(status.member_id).is_none() => PlanRuleDecision::Pass,
-        (None, Some(_)) => PlanRuleDecision::Pass,
+        (Some((_, status)), Some(_)) if raft.member(status.member_id).is_none() => {
+            ReconcileRuleDecision::Pass
+        }
+        (None, Some(_)) => ReconcileRuleDecision::Pass,
         // A node belongs to another cluster than the recorded cluster, which must not be formed then.
         (Some(_), None) if other.is_some() => {
-            PlanRuleDecision::Wait(waits_for(desired, observed, desired.replicas()))
+            ReconcileRuleDecision::Wait(waits_for(desired, observed, desired.replicas()))
         }
         (Some((node, status)), _) => match request(desired, formation, status) {
-            Some(request) => PlanRuleDecision::Do(ReconcileStep::Bootstrap { node, request }),
-            None => PlanRuleDecision::Wait(
+            Some(request) => ReconcileRuleDecision::Do(ReconcileStep::Bootstrap { node, request }),
+            None => ReconcileRuleDecision::Wait(
                 "waits until the corrupt record of the cluster's formation is restored".into(),
             ),
         },
-        (None, None) => PlanRuleDecision::Wait(waits_for(desired, observed, desired.replicas())),
+        (None, None) => ReconcileRuleDecision::Wait(waits_for(desired, observed, desired.replicas())),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Keeps images that are too old for the cluster's feature level out of its pods. A level never goes down, and such a pod would not start.
 
-use super::{DesiredRaftCluster, PlanProblem};
+use super::{DesiredRaftCluster, ReconcilePlanProblem};
 use crate::controller::view::ObservedRaftCluster;
 use crate::crd::status::ClusterImages;
-use crate::resources::feature_levels::{KnownFeatureLevels, MemberContainer};
+use crate::resources::feature_levels::{KnownFeatureLevels, MemberContainerKind};
 
 /// Reason: the spec asks for an image that does not support the cluster's feature level.
 pub const IMAGE_TOO_OLD: &str = "ImageTooOld";
@@ -26,15 +26,15 @@ fn replace_if(
 ) -> ClusterImages {
     let levels = observed.feature_levels();
     let templates = observed.templates();
-    let choose = |container: MemberContainer| {
+    let choose = |container: MemberContainerKind| {
         let image = container.image(images);
         let substitute = levels.supporting(container, templates.iter().map(|(_, images)| images));
         let substitute = substitute.filter(|_| is_unfit(levels.supports(container, image)));
         substitute.unwrap_or(image).to_owned()
     };
     ClusterImages {
-        node: choose(MemberContainer::Node),
-        replicator: choose(MemberContainer::Replicator),
+        node: choose(MemberContainerKind::Node),
+        replicator: choose(MemberContainerKind::Replicator),
     }
 }
 
@@ -43,14 +43,14 @@ pub(super) fn too_old(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     levels: &KnownFeatureLevels,
-) -> Option<PlanProblem> {
+) -> Option<ReconcilePlanProblem> {
     let requested = desired.requested_images(observed);
     let used = desired.images(observed);
-    let mut all = MemberContainer::ALL.into_iter();
+    let mut all = MemberContainerKind::ALL.into_iter();
     let container = all.find(|container| container.image(&requested) != container.image(&used))?;
     let image = container.image(&requested);
     let level = levels.level;
-    Some(PlanProblem {
+    Some(ReconcilePlanProblem {
         reason: IMAGE_TOO_OLD,
         message: format!(
             "the cluster is at feature level {level}, which cannot be lowered, and {image} did not support it when it last ran, so pods \

@@ -5,7 +5,7 @@ use raftlog_health::RaftStatusView;
 use super::DesiredRaftCluster;
 use super::step::ReconcileStep;
 use crate::controller::view::ObservedRaftCluster;
-use crate::resources::meta::{FOLLOWER, LEADER, WorkloadComponent, selector};
+use crate::resources::meta::{FOLLOWER, KubeAppComponent, LEADER, selector};
 
 /// The new leader is labelled first, so that the Service always has a pod. Without a leader, roles stay: any pod forwards requests.
 pub(super) fn labels(
@@ -29,7 +29,7 @@ pub(super) fn labels(
             pod: pod.name.clone(),
             uid: pod.uid.clone(),
             role: role(*node),
-            selector: selector(desired.cluster, WorkloadComponent::Node),
+            selector: selector(desired.cluster, KubeAppComponent::Node),
         })
         .collect()
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use raftlog_health::RaftStatusView;
 
 use super::step::ReconcileStep;
-use super::{DesiredRaftCluster, PlanRuleDecision};
+use super::{DesiredRaftCluster, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::claim::{LostKubeNode, VolumeClaimView};
 use crate::controller::view::pod::PodView;
@@ -110,10 +110,10 @@ pub(super) fn replace(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let after = desired.cluster.spec.storage.replace_lost_after.as_ref();
     let Some(after) = after.and_then(|after| after.parse().ok()) else {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     };
     let after = after.max(REPLACE_AFTER_MIN).as_secs();
     let is_due = |node: u32, lost: &LostVolume<'_>| {
@@ -125,7 +125,7 @@ pub(super) fn replace(
         .filter_map(|node| Some((node, lost(node, observed).filter(|lost| is_due(node, lost))?)));
     let may_replace = has_ready_leader(raft) && !raft.is_changing() && has_free_kube_node(observed);
     let Some((node, volume)) = due.next().filter(|_| may_replace) else {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     };
     let is_spare = raft
         .voter_of(node)
@@ -136,13 +136,13 @@ pub(super) fn replace(
         others.all(|voter| raft.is_caught_up(voter.member_id) || lost(voter.node, observed).is_some());
     let lost_history = desired.history_lost_with(observed, raft, |other| other == node);
     if !is_spare || !others_run || lost_history.is_some() {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     }
     let LostVolume { claim, pod, .. } = volume;
     let machine = volume.kube_node.map_or_else(String::new, |machine| {
         format!(", which was on the lost Kubernetes node {}", machine.name)
     });
-    PlanRuleDecision::Do(ReconcileStep::ReplaceVolume {
+    ReconcileRuleDecision::Do(ReconcileStep::ReplaceVolume {
         claim: claim.name.clone(),
         claim_uid: claim.uid.clone(),
         pod: pod.name.clone(),

@@ -10,7 +10,7 @@ use raftlog_proto::v1::{
 };
 
 use super::step::ReconcileStep;
-use super::{DesiredRaftCluster, PlanProblem, PlanRuleDecision};
+use super::{DesiredRaftCluster, ReconcilePlanProblem, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::resources::names;
@@ -30,7 +30,7 @@ pub(super) fn removed_member_problem(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Option<PlanProblem> {
+) -> Option<ReconcilePlanProblem> {
     let (_, leader) = raft.leader?;
     let membership = MembershipPlanner {
         replicas: desired.replicas(),
@@ -42,7 +42,7 @@ pub(super) fn removed_member_problem(
     let (node, pod, status) = membership
         .removed_members()
         .find(|(node, _, _)| membership.has_exhausted_restarts(*node))?;
-    Some(PlanProblem {
+    Some(ReconcilePlanProblem {
         reason: "RemovedMember",
         message: format!(
             "pod {} holds data of member {:016x}, which was removed from the cluster: if you can lose any history or parked operations \
@@ -58,12 +58,12 @@ pub(super) fn change(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let Some((_, leader)) = raft.leader else {
-        return PlanRuleDecision::Wait("waits until a leader is elected".into());
+        return ReconcileRuleDecision::Wait("waits until a leader is elected".into());
     };
     if raft.is_changing() {
-        return PlanRuleDecision::Wait("waits until the current change of members is complete".into());
+        return ReconcileRuleDecision::Wait("waits until the current change of members is complete".into());
     }
     let membership = MembershipPlanner {
         replicas: desired.replicas(),
@@ -87,21 +87,21 @@ pub(super) fn wait_for_data(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let has_surplus = raft
         .members()
         .iter()
         .any(|member| member.node > desired.replicas());
     let mut remaining = observed.claims.range(..=desired.replicas());
     if let Some((_, claim)) = remaining.find(|(_, claim)| has_surplus && claim.deleting) {
-        return PlanRuleDecision::Wait(format!(
+        return ReconcileRuleDecision::Wait(format!(
             "waits with the removal of members until PVC {}, which is in Terminating, is replaced",
             claim.name
         ));
     }
     let lost = desired.history_lost_with(observed, raft, |node| node > desired.replicas());
-    lost.map_or(PlanRuleDecision::Pass, |first| {
-        PlanRuleDecision::Wait(format!(
+    lost.map_or(ReconcileRuleDecision::Pass, |first| {
+        ReconcileRuleDecision::Wait(format!(
             "waits with the removal of members until a remaining voter is up to date and has the history from operation {first}: \
              restore spec.replicas, or give that history up by deleting their PVCs and pods, one at a time"
         ))
@@ -144,18 +144,18 @@ impl MembershipPlanner<'_> {
         members.filter(|member| !member.voter && member.node <= self.replicas)
     }
 
-    fn change(&self, changes: Vec<Change>, why: String) -> PlanRuleDecision {
+    fn change(&self, changes: Vec<Change>, why: String) -> ReconcileRuleDecision {
         let Some((leader, configuration)) = self
             .raft
             .leader
             .and_then(|(node, status)| Some((node, status.configuration.as_ref()?)))
         else {
-            return PlanRuleDecision::Pass;
+            return ReconcileRuleDecision::Pass;
         };
         let changes = changes
             .into_iter()
             .map(|change| MembershipChange { change: Some(change) });
-        PlanRuleDecision::Do(ReconcileStep::ChangeMembership {
+        ReconcileRuleDecision::Do(ReconcileStep::ChangeMembership {
             leader,
             request: ChangeMembershipRequest {
                 expected_version: configuration.version,
@@ -167,9 +167,9 @@ impl MembershipPlanner<'_> {
         })
     }
 
-    fn remove_lost_learner(&self) -> PlanRuleDecision {
+    fn remove_lost_learner(&self) -> ReconcileRuleDecision {
         let lost = self.learners().find(|member| self.is_lost(member));
-        lost.map_or(PlanRuleDecision::Pass, |member| {
+        lost.map_or(ReconcileRuleDecision::Pass, |member| {
             let why = format!(
                 "removed learner {:016x} of node {}, whose volume was lost",
                 member.member_id, member.node
@@ -179,16 +179,16 @@ impl MembershipPlanner<'_> {
     }
 
     /// Adds the next unformed node, which then receives the log.
-    fn add_learner(&self) -> PlanRuleDecision {
+    fn add_learner(&self) -> ReconcileRuleDecision {
         let new = self
             .responding()
             .find(|(_, _, status)| status.cluster_id == 0 && self.raft.member(status.member_id).is_none());
         let Some((node, pod, status)) = new else {
-            return PlanRuleDecision::Pass;
+            return ReconcileRuleDecision::Pass;
         };
         let level = self.leader.feature_level.max(1);
         if !(status.feature_level_min.max(1)..=status.feature_level_max.max(1)).contains(&level) {
-            return PlanRuleDecision::Wait(format!(
+            return ReconcileRuleDecision::Wait(format!(
                 "waits until pod {} has an image that supports the cluster's feature level {level}",
                 pod.name
             ));
@@ -206,7 +206,7 @@ impl MembershipPlanner<'_> {
 
     /// Learners that have caught up become voters. A learner that replaces a member with a lost volume does so at once; others are
     /// promoted together, so that the number of voters is never even.
-    fn promote(&self) -> PlanRuleDecision {
+    fn promote(&self) -> ReconcileRuleDecision {
         let lost: Vec<&Member> = self.raft.voters().filter(|member| self.is_lost(member)).collect();
         let ready: Vec<&Member> = self
             .learners()
@@ -238,20 +238,22 @@ impl MembershipPlanner<'_> {
                     why,
                 )
             }
-            _ => PlanRuleDecision::Pass,
+            _ => ReconcileRuleDecision::Pass,
         }
     }
 
     /// Surplus members leave together, after the leader among them has transferred leadership.
-    fn shrink(&self, desired: &DesiredRaftCluster<'_>) -> PlanRuleDecision {
+    fn shrink(&self, desired: &DesiredRaftCluster<'_>) -> ReconcileRuleDecision {
         let surplus: Vec<&Member> = self
             .raft
             .members()
             .iter()
             .filter(|member| member.node > self.replicas)
             .collect();
-        if surplus.is_empty() || wait_for_data(desired, self.observed, self.raft) != PlanRuleDecision::Pass {
-            return PlanRuleDecision::Pass;
+        if surplus.is_empty()
+            || wait_for_data(desired, self.observed, self.raft) != ReconcileRuleDecision::Pass
+        {
+            return ReconcileRuleDecision::Pass;
         }
         if surplus
             .iter()
@@ -276,18 +278,22 @@ impl MembershipPlanner<'_> {
         )
     }
 
-    fn transfer(&self) -> PlanRuleDecision {
+    fn transfer(&self) -> ReconcileRuleDecision {
         let successor = self
             .raft
             .voters()
             .find(|member| member.node <= self.replicas && self.raft.is_caught_up(member.member_id));
         match (successor, self.raft.leader) {
-            (Some(successor), Some((leader, _))) => PlanRuleDecision::Do(ReconcileStep::TransferLeadership {
-                leader,
-                to: successor.node,
-                why: format!("node {} leads, as node {leader} leaves", successor.node),
-            }),
-            _ => PlanRuleDecision::Wait("waits until a remaining voter has caught up and can lead".into()),
+            (Some(successor), Some((leader, _))) => {
+                ReconcileRuleDecision::Do(ReconcileStep::TransferLeadership {
+                    leader,
+                    to: successor.node,
+                    why: format!("node {} leads, as node {leader} leaves", successor.node),
+                })
+            }
+            _ => {
+                ReconcileRuleDecision::Wait("waits until a remaining voter has caught up and can lead".into())
+            }
         }
     }
 
@@ -311,12 +317,12 @@ impl MembershipPlanner<'_> {
 
     /// Restarts the pod of a [removed member](Self::removed_members). A node that knows of its removal moves its data aside when it starts,
     /// and joins as a new member.
-    fn restart_removed_member(&self) -> PlanRuleDecision {
+    fn restart_removed_member(&self) -> ReconcileRuleDecision {
         let stray = self
             .removed_members()
             .find(|(node, _, _)| !self.has_exhausted_restarts(*node));
-        stray.map_or(PlanRuleDecision::Pass, |(_, pod, status)| {
-            PlanRuleDecision::Do(ReconcileStep::DeletePod {
+        stray.map_or(ReconcileRuleDecision::Pass, |(_, pod, status)| {
+            ReconcileRuleDecision::Do(ReconcileStep::DeletePod {
                 pod: pod.name.clone(),
                 uid: pod.uid.clone(),
                 is_removed_member: true,
@@ -329,12 +335,12 @@ impl MembershipPlanner<'_> {
     }
 
     /// Restarts wait until learners have caught up: the number of failures that the cluster tolerates is about to change.
-    fn wait_for_learners(&self) -> PlanRuleDecision {
+    fn wait_for_learners(&self) -> ReconcileRuleDecision {
         let late = self
             .learners()
             .find(|member| self.raft.is_live(member.member_id) && !self.raft.is_caught_up(member.member_id));
         if let Some(member) = late {
-            return PlanRuleDecision::Wait(format!("waits until node {} has caught up", member.node));
+            return ReconcileRuleDecision::Wait(format!("waits until node {} has caught up", member.node));
         }
         let learners = self
             .learners()
@@ -342,10 +348,10 @@ impl MembershipPlanner<'_> {
         let missing =
             (1..=self.replicas).find(|node| self.raft.members().iter().all(|member| member.node != *node));
         match (learners.count(), missing) {
-            (count @ 1.., Some(node)) => PlanRuleDecision::Wait(format!(
+            (count @ 1.., Some(node)) => ReconcileRuleDecision::Wait(format!(
                 "waits with {count} new members until node {node} has joined: all become voters in one change"
             )),
-            _ => PlanRuleDecision::Pass,
+            _ => ReconcileRuleDecision::Pass,
         }
     }
 }

@@ -142,7 +142,7 @@ impl DesiredRaftCluster<'_> {
 
 /// A problem that users have to know while it lasts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlanProblem {
+pub struct ReconcilePlanProblem {
     /// Such as `RolloutStopped`.
     pub reason: &'static str,
     /// The problem, and what to do.
@@ -163,7 +163,7 @@ pub struct ClusterReconcilePlan {
     /// The condition that the plan waits for, if there is more to do.
     pub waiting_for: Option<String>,
     /// The most urgent problem.
-    pub problem: Option<PlanProblem>,
+    pub problem: Option<ReconcilePlanProblem>,
     /// The wanted revision of pods.
     pub revision: Option<String>,
     /// Whether pods have to be rolled out for a new version of the operator, which needs the rollout lock.
@@ -172,7 +172,7 @@ pub struct ClusterReconcilePlan {
 
 /// The result of one rule.
 #[derive(Debug, Clone, PartialEq)]
-enum PlanRuleDecision {
+enum ReconcileRuleDecision {
     /// This is the next step.
     Do(ReconcileStep),
     /// Later rules have to wait for this.
@@ -181,7 +181,7 @@ enum PlanRuleDecision {
     Pass,
 }
 
-impl PlanRuleDecision {
+impl ReconcileRuleDecision {
     fn or_else(self, next: impl FnOnce() -> Self) -> Self {
         match self {
             Self::Pass => next(),
@@ -266,8 +266,8 @@ fn converge(
     };
     // While users have to decide which data to keep, no node is bootstrapped.
     let formation = match &data_problem {
-        Some(_) if raft.leader.is_some() => PlanRuleDecision::Pass,
-        Some(problem) => PlanRuleDecision::Wait(problem.message.clone()),
+        Some(_) if raft.leader.is_some() => ReconcileRuleDecision::Pass,
+        Some(problem) => ReconcileRuleDecision::Wait(problem.message.clone()),
         None => {
             let (formation, verdict) = formation::form(desired, observed, &raft, replicas);
             record.formation = formation;
@@ -307,7 +307,7 @@ fn converge(
         .is_some_and(|set| set.revision == plan.revision);
     let undecided = data_problem.is_some() && raft.leader.is_none();
     let restarts = Some(plan.revision.as_deref()).filter(|_| applied && !chosen.is_paused && !undecided);
-    let without_vote = restarts.map_or(PlanRuleDecision::Pass, |revision| {
+    let without_vote = restarts.map_or(ReconcileRuleDecision::Pass, |revision| {
         restart::restart_non_voters(revision, &held, observed, &raft)
     });
     let verdict = without_vote
@@ -316,14 +316,14 @@ fn converge(
             if observed.has_no_volume() || claim_template::is_rejected(observed) {
                 replace_set()
             } else {
-                PlanRuleDecision::Pass
+                ReconcileRuleDecision::Pass
             }
         })
         .or_else(|| formation)
         .or_else(|| members::change(desired, observed, &raft))
         .or_else(|| lost_volumes::replace(desired, observed, &raft))
         .or_else(|| {
-            restarts.map_or(PlanRuleDecision::Pass, |revision| {
+            restarts.map_or(ReconcileRuleDecision::Pass, |revision| {
                 restart::next(revision, &held, desired, observed, &raft)
             })
         })
@@ -331,9 +331,9 @@ fn converge(
         .or_else(|| terminating::wait(&held, observed))
         .or_else(|| members::wait_for_data(desired, observed, &raft));
     match verdict {
-        PlanRuleDecision::Do(step) => plan.step = Some(step),
-        PlanRuleDecision::Wait(why) => plan.waiting_for = Some(why),
-        PlanRuleDecision::Pass => {}
+        ReconcileRuleDecision::Do(step) => plan.step = Some(step),
+        ReconcileRuleDecision::Wait(why) => plan.waiting_for = Some(why),
+        ReconcileRuleDecision::Pass => {}
     }
     plan
 }

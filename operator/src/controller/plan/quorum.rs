@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftlog_health::{RaftStatusView, newest_configuration};
 
-use super::PlanProblem;
+use super::ReconcilePlanProblem;
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::raft::hex;
@@ -13,7 +13,10 @@ use crate::controller::view::raft::hex;
 const ELECTION_SECONDS: u64 = 30;
 
 /// The cause, if no leader has been known for a while.
-pub(super) fn lost(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<PlanProblem> {
+pub(super) fn lost(
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Option<ReconcilePlanProblem> {
     let voters = voters(observed);
     if raft.leader.is_some() || observed.leaderless_seconds < ELECTION_SECONDS || voters.is_empty() {
         return None;
@@ -28,7 +31,7 @@ pub(super) fn lost(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) ->
         })
         .collect();
     if unreachable(observed) {
-        return Some(PlanProblem {
+        return Some(ReconcilePlanProblem {
             reason: "NodesUnreachable",
             message: "pods run, but the operator cannot connect to port 5002 of any, and changes nothing: check NetworkPolicies and the \
                       network"
@@ -36,7 +39,7 @@ pub(super) fn lost(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) ->
         });
     }
     if voters.len().saturating_sub(missing.len()) > voters.len() / 2 {
-        return Some(PlanProblem {
+        return Some(ReconcilePlanProblem {
             reason: "NoLeader",
             message: format!(
                 "a majority of the {} voters responds but elects no leader: check that nodes reach each other at port 5002, and that \
@@ -45,7 +48,7 @@ pub(super) fn lost(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) ->
             ),
         });
     }
-    Some(PlanProblem {
+    Some(ReconcilePlanProblem {
         reason: "QuorumLost",
         message: format!(
             "no leader without a majority of {} voters: {}. Restore them; if their data is permanently lost, follow 'Lost majority' in \

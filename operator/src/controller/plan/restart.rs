@@ -5,7 +5,7 @@
 use raftlog_health::RaftStatusView;
 
 use super::step::ReconcileStep;
-use super::{DesiredRaftCluster, PlanRuleDecision, terminating};
+use super::{DesiredRaftCluster, ReconcileRuleDecision, terminating};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::restarts::{differs, keeps_failing};
@@ -35,10 +35,10 @@ pub(super) fn restart_non_voters(
     held: &[u32],
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     if raft.is_changing() {
         // Voters of the previous configuration still count.
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     }
     let mut outdated = outdated(revision, held, observed).rev();
     let without_vote = outdated.clone().find(|(node, pod)| !votes(*node, pod, raft));
@@ -58,7 +58,7 @@ pub(super) fn restart_non_voters(
                 cause(pod, observed)
             ),
         ),
-        None => PlanRuleDecision::Pass,
+        None => ReconcileRuleDecision::Pass,
     }
 }
 
@@ -74,27 +74,27 @@ pub(super) fn next(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let outdated = || outdated(revision, held, observed);
     // The highest ordinal comes first, as in rolling updates of a StatefulSet.
     let Some((_, pod)) = outdated().next_back() else {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     };
     if raft.leader.is_none() {
-        return PlanRuleDecision::Wait(format!(
+        return ReconcileRuleDecision::Wait(format!(
             "waits with the restart of {} until there is a leader",
             pod.name
         ));
     }
     if let Some(voter) = deleted_voter(observed, raft) {
-        return PlanRuleDecision::Wait(format!(
+        return ReconcileRuleDecision::Wait(format!(
             "waits with the restart of {} until the pod of node {voter} is back",
             pod.name
         ));
     }
     if let Some((node, unready)) = outdated().rev().find(|(_, pod)| !pod.ready) {
         return match raft.voter_of(node) {
-            Some(_) if unready.unready_seconds < UNREADY_SECONDS => PlanRuleDecision::Wait(format!(
+            Some(_) if unready.unready_seconds < UNREADY_SECONDS => ReconcileRuleDecision::Wait(format!(
                 "waits for {} to become ready before it restarts",
                 unready.name
             )),
@@ -103,14 +103,14 @@ pub(super) fn next(
                 unready,
                 &format!("{}, and it is not ready", cause(unready, observed)),
             ),
-            _ => PlanRuleDecision::Wait(format!(
+            _ => ReconcileRuleDecision::Wait(format!(
                 "waits with the restart of {}: the others would have no quorum without it",
                 unready.name
             )),
         };
     }
     if let Some(condition) = missing_condition(observed, raft) {
-        return PlanRuleDecision::Wait(format!(
+        return ReconcileRuleDecision::Wait(format!(
             "waits with the restart of {} until {condition}",
             pod.name
         ));
@@ -122,13 +122,13 @@ pub(super) fn next(
         .rev()
         .min_by_key(|(node, pod)| (!keeps_failing(pod), !differs(pod), leads(*node)));
     let Some((node, pod)) = first else {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     };
     let mut others = raft
         .voters()
         .filter(|voter| voter.node != node && !keeps_failing(pod));
     if let Some(condition) = others.find_map(|voter| observed.awaited_of_state_machine(voter.node)) {
-        return PlanRuleDecision::Wait(format!(
+        return ReconcileRuleDecision::Wait(format!(
             "waits with the restart of {} until {condition}",
             pod.name
         ));
@@ -210,9 +210,9 @@ fn restart_leader(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> PlanRuleDecision {
+) -> ReconcileRuleDecision {
     let Some((leader, status)) = raft.leader else {
-        return PlanRuleDecision::Pass;
+        return ReconcileRuleDecision::Pass;
     };
     let successor = raft.voters().find(|member| {
         member.member_id != status.member_id
@@ -223,7 +223,7 @@ fn restart_leader(
                 .is_some_and(|pod| pod.ready && !differs(pod))
     });
     match successor {
-        Some(successor) => PlanRuleDecision::Do(ReconcileStep::TransferLeadership {
+        Some(successor) => ReconcileRuleDecision::Do(ReconcileStep::TransferLeadership {
             leader,
             to: successor.node,
             why: format!("node {} leads, as node {leader} restarts", successor.node),
@@ -232,8 +232,8 @@ fn restart_leader(
     }
 }
 
-fn delete(pod: &PodView, why: &str) -> PlanRuleDecision {
-    PlanRuleDecision::Do(ReconcileStep::DeletePod {
+fn delete(pod: &PodView, why: &str) -> ReconcileRuleDecision {
+    ReconcileRuleDecision::Do(ReconcileStep::DeletePod {
         pod: pod.name.clone(),
         uid: pod.uid.clone(),
         is_removed_member: false,
@@ -245,8 +245,8 @@ fn evict(
     pod: &PodView,
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
-) -> PlanRuleDecision {
-    PlanRuleDecision::Do(ReconcileStep::EvictPod {
+) -> ReconcileRuleDecision {
+    ReconcileRuleDecision::Do(ReconcileStep::EvictPod {
         budget: disruption_budget::name(desired.cluster),
         pod: pod.name.clone(),
         uid: pod.uid.clone(),

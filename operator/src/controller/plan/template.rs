@@ -5,7 +5,7 @@ use raftlog_health::{RaftStatusView, history};
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
-use super::{DesiredRaftCluster, PlanProblem, tls};
+use super::{DesiredRaftCluster, ReconcilePlanProblem, tls};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::stateful_set::PodTemplateOrigin;
@@ -30,7 +30,7 @@ pub(super) struct ChosenPodTemplate {
     pub(super) good_template: Option<Value>,
     /// The rollout that failed, for the record.
     pub(super) failed: Option<FailedRollout>,
-    pub(super) problem: Option<PlanProblem>,
+    pub(super) problem: Option<ReconcilePlanProblem>,
     /// Whether a rollout for a new version of the operator has begun or has to begin.
     pub(super) wants_rollout: bool,
     /// Whether no pod restarts: such a rollout has begun but another cluster holds the lock, or a rollout has stopped and is not undone.
@@ -89,7 +89,7 @@ pub(super) fn choose(
     };
     if let Some(image) = levels.unverified_image(&pod::images_of(good)) {
         // The last working template cannot be restored, so the rollout continues whenever its pods recover.
-        chosen.problem = stuck(&wanted, observed, raft).map(|(pod, why)| PlanProblem {
+        chosen.problem = stuck(&wanted, observed, raft).map(|(pod, why)| ReconcilePlanProblem {
             reason: "RolloutStopped",
             message: format!(
                 "the rollout stopped, as pod {} did not start with the new template ({why}). The last working template is not restored, \
@@ -105,7 +105,7 @@ pub(super) fn choose(
         return chosen;
     }
     if let Some(failed) = failed(&wanted, observed, raft, levels) {
-        chosen.problem = Some(PlanProblem {
+        chosen.problem = Some(ReconcilePlanProblem {
             reason: "RolloutStopped",
             message: format!(
                 "the rollout stopped, and the last working template is restored: {}; correct the spec, or change podAnnotations to \

@@ -2,7 +2,7 @@
 
 use raftlog_health::RaftStatusView;
 
-use super::{DesiredRaftCluster, PlanProblem, PlanRuleDecision};
+use super::{DesiredRaftCluster, ReconcilePlanProblem, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::pod::PodView;
@@ -37,10 +37,10 @@ pub fn is_needed(
 }
 
 /// Postpones the restart of the `held` pods, which are outdated but have volumes that the cluster needs.
-pub(super) fn wait(held: &[u32], observed: &ObservedRaftCluster) -> PlanRuleDecision {
+pub(super) fn wait(held: &[u32], observed: &ObservedRaftCluster) -> ReconcileRuleDecision {
     let first = held.iter().find_map(|node| held_by_pod(*node, observed));
-    first.map_or(PlanRuleDecision::Pass, |(claim, pod)| {
-        PlanRuleDecision::Wait(format!(
+    first.map_or(ReconcileRuleDecision::Pass, |(claim, pod)| {
+        ReconcileRuleDecision::Wait(format!(
             "waits with the restart of {}: PVC {} is in Terminating, and the cluster needs its volume",
             pod.name, claim.name
         ))
@@ -52,12 +52,12 @@ pub(super) fn problem(
     held: &[u32],
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Option<PlanProblem> {
+) -> Option<ReconcilePlanProblem> {
     if raft.leader.is_none() || raft.is_majority(|voter| !observed.is_terminating(voter.node)) {
         return None;
     }
     let (claim, pod) = held.iter().find_map(|node| held_by_pod(*node, observed))?;
-    Some(PlanProblem {
+    Some(ReconcilePlanProblem {
         reason: VOLUME_TERMINATING,
         message: warning(claim, pod, raft),
     })

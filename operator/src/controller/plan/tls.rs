@@ -27,7 +27,7 @@ pub(super) fn pinned_settings(
 }
 
 /// The fields of [`PinnedPodSettings`] that the pods of a released operator may lack.
-struct NewerPodSettings {
+struct VersionDependentPodSettings {
     http_api: bool,
     ends_retain_all: bool,
 }
@@ -36,7 +36,7 @@ struct NewerPodSettings {
 fn current_settings(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> PinnedPodSettings {
     let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
     let recorded = || observed.record.good_template.as_ref().map(has_certificates);
-    let with = |NewerPodSettings {
+    let with = |VersionDependentPodSettings {
                     http_api,
                     ends_retain_all,
                 }| {
@@ -57,7 +57,7 @@ fn current_settings(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftClu
         .fields
         .as_ref()
         .is_some_and(|fields| fields.retains_all.is_some());
-    let released = [false, true].map(|http_api| NewerPodSettings {
+    let released = [false, true].map(|http_api| VersionDependentPodSettings {
         http_api,
         ends_retain_all: has_retained,
     });
@@ -66,7 +66,7 @@ fn current_settings(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftClu
         .map(with)
         .find(|released| desired.is_in_use(observed, *released))
         .unwrap_or_else(|| {
-            with(NewerPodSettings {
+            with(VersionDependentPodSettings {
                 http_api: true,
                 ends_retain_all: true,
             })

@@ -69,7 +69,7 @@ const TYPES: [&str; 21] = [
 
 /// A condition without the time of its last transition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConditionState {
+pub struct StatusConditionValue {
     /// Its type.
     pub kind: &'static str,
     /// Whether it is true; none if that is unknown.
@@ -80,7 +80,7 @@ pub struct ConditionState {
     pub message: String,
 }
 
-impl ConditionState {
+impl StatusConditionValue {
     /// A condition of the type `kind`, whose status in Kubernetes is `True` or `False` according to `is`.
     pub fn new(kind: &'static str, is: bool, reason: &str, message: impl Into<String>) -> Self {
         Self {
@@ -109,30 +109,30 @@ impl ConditionState {
 }
 
 /// The conditions of a RaftCluster that the operator cannot serve: most of them are unknown.
-pub fn rejected(reason: &str, message: &str) -> Vec<ConditionState> {
+pub fn rejected(reason: &str, message: &str) -> Vec<StatusConditionValue> {
     let all = TYPES.map(|kind| match kind {
         // A cluster that cannot be watched may still be ready.
-        "Ready" if reason != CANNOT_WATCH => ConditionState::new(kind, false, reason, message),
-        STALLED if reason != CANNOT_WATCH => ConditionState::new(kind, true, reason, message),
-        "Degraded" => ConditionState::new(kind, true, reason, message),
-        _ => ConditionState::unknown(kind, reason, message),
+        "Ready" if reason != CANNOT_WATCH => StatusConditionValue::new(kind, false, reason, message),
+        STALLED if reason != CANNOT_WATCH => StatusConditionValue::new(kind, true, reason, message),
+        "Degraded" => StatusConditionValue::new(kind, true, reason, message),
+        _ => StatusConditionValue::unknown(kind, reason, message),
     });
     all.to_vec()
 }
 
 /// The conditions of a deleted RaftCluster that a finalizer keeps: Kubernetes deletes its objects.
-pub fn deleted(message: &str) -> Vec<ConditionState> {
+pub fn deleted(message: &str) -> Vec<StatusConditionValue> {
     let all = TYPES.map(|kind| match kind {
-        "Available" | "Ready" => ConditionState::new(kind, false, "Deleted", message),
-        "Progressing" => ConditionState::new(kind, true, "Deleted", message),
-        _ => ConditionState::unknown(kind, "Deleted", message),
+        "Available" | "Ready" => StatusConditionValue::new(kind, false, "Deleted", message),
+        "Progressing" => StatusConditionValue::new(kind, true, "Deleted", message),
+        _ => StatusConditionValue::unknown(kind, "Deleted", message),
     });
     all.to_vec()
 }
 
 /// Adds the time of each condition's last transition.
 pub fn with_transition_times(
-    states: Vec<ConditionState>,
+    states: Vec<StatusConditionValue>,
     previous: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_transition_time_changes_only_with_the_status() {
-        let ready = |is, reason| vec![ConditionState::new("Ready", is, reason, "")];
+        let ready = |is, reason| vec![StatusConditionValue::new("Ready", is, reason, "")];
         let then = Timestamp::from_second(100).unwrap();
         let now = Timestamp::from_second(200).unwrap();
         let previous = with_transition_times(ready(true, "A"), &[], Some(1), then);

@@ -19,12 +19,12 @@ type ConditionsByCluster = BTreeMap<NamespacedName, Vec<(String, String)>>;
 
 /// The conditions of all RaftClusters. Clones share their values.
 #[derive(Debug, Clone, Default)]
-pub struct ConditionMetric(Arc<Mutex<ConditionsByCluster>>);
+pub struct StatusConditionMetric(Arc<Mutex<ConditionsByCluster>>);
 
-impl ConditionMetric {
+impl StatusConditionMetric {
     /// The conditions of the RaftCluster `key`.
-    pub fn of(&self, key: NamespacedName) -> ConditionMetricHandle {
-        ConditionMetricHandle {
+    pub fn of(&self, key: NamespacedName) -> StatusConditionMetricGuard {
+        StatusConditionMetricGuard {
             metric: self.clone(),
             key,
         }
@@ -35,11 +35,11 @@ impl ConditionMetric {
     }
 }
 
-impl TypedMetric for ConditionMetric {
+impl TypedMetric for StatusConditionMetric {
     const TYPE: MetricType = MetricType::Gauge;
 }
 
-impl EncodeMetric for ConditionMetric {
+impl EncodeMetric for StatusConditionMetric {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for (NamespacedName { namespace, name }, conditions) in &*self.clusters() {
             for (condition, present) in conditions {
@@ -69,12 +69,12 @@ impl EncodeMetric for ConditionMetric {
 
 /// The conditions of one RaftCluster, which the metric shows until this is dropped.
 #[derive(Debug)]
-pub struct ConditionMetricHandle {
-    metric: ConditionMetric,
+pub struct StatusConditionMetricGuard {
+    metric: StatusConditionMetric,
     key: NamespacedName,
 }
 
-impl ConditionMetricHandle {
+impl StatusConditionMetricGuard {
     /// Replaces the conditions.
     pub fn set(&self, conditions: &[Condition]) {
         let conditions = conditions.iter();
@@ -85,7 +85,7 @@ impl ConditionMetricHandle {
     }
 }
 
-impl Drop for ConditionMetricHandle {
+impl Drop for StatusConditionMetricGuard {
     fn drop(&mut self) {
         self.metric.clusters().remove(&self.key);
     }
@@ -97,7 +97,7 @@ mod tests {
     use prometheus_client::registry::Registry;
     use raftlog_telemetry::exposition::{MetricsFormat, encode};
 
-    use super::super::condition::{ConditionState, with_transition_times};
+    use super::super::condition::{StatusConditionValue, with_transition_times};
     use super::*;
 
     fn key(name: &str) -> NamespacedName {
@@ -108,16 +108,16 @@ mod tests {
     }
 
     fn conditions(all: &[(&'static str, Option<bool>)]) -> Vec<Condition> {
-        let states = all.iter().map(|(kind, is)| ConditionState {
+        let states = all.iter().map(|(kind, is)| StatusConditionValue {
             is_true: *is,
-            ..ConditionState::new(kind, true, "Reason", "message")
+            ..StatusConditionValue::new(kind, true, "Reason", "message")
         });
         with_transition_times(states.collect(), &[], Some(1), Timestamp::UNIX_EPOCH)
     }
 
     #[test]
     fn each_condition_is_shown_until_its_cluster_is_gone() {
-        let metric = ConditionMetric::default();
+        let metric = StatusConditionMetric::default();
         let mut registry = Registry::default();
         registry.register("raftlog_condition", "Conditions", metric.clone());
         let samples = || {

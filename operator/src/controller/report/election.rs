@@ -16,14 +16,14 @@ const PROBED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Defers Events while an election is in progress.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ElectionEventFilter {
+pub(super) struct ElectionKubeEventDeferrer {
     /// The conditions that Events had announced before the election, and its start; none without an election.
     before: Option<(Vec<Condition>, Instant)>,
 }
 
 /// The two statuses whose differences deserve Events.
 #[derive(Debug, Clone)]
-pub(super) struct StatusTransition {
+pub(super) struct RaftClusterStatusTransition {
     /// The status that Events have announced.
     pub(super) from: RaftClusterStatus,
     /// The status to announce.
@@ -32,7 +32,7 @@ pub(super) struct StatusTransition {
     pub(super) has_deferred: bool,
 }
 
-impl ElectionEventFilter {
+impl ElectionKubeEventDeferrer {
     /// Takes the last status and the present status. `timeout` is the longest election timeout.
     pub(super) fn update(
         &mut self,
@@ -40,7 +40,7 @@ impl ElectionEventFilter {
         status: &RaftClusterStatus,
         timeout: Duration,
         now: Instant,
-    ) -> StatusTransition {
+    ) -> RaftClusterStatusTransition {
         let available = find(&status.conditions, "Available");
         let elects =
             available.is_some_and(|available| [NO_LEADER, NO_MAJORITY].contains(&&*available.reason));
@@ -49,7 +49,7 @@ impl ElectionEventFilter {
             self.before = Some((last.conditions.clone(), now));
         }
         let Some((before, since)) = &self.before else {
-            return StatusTransition {
+            return RaftClusterStatusTransition {
                 from: last.clone(),
                 to: status.clone(),
                 has_deferred: false,
@@ -62,7 +62,7 @@ impl ElectionEventFilter {
         let has_other_cause = !elects && available.is_none_or(|available| available.status != "True");
         let lasts = now.saturating_duration_since(*since) >= timeout * TIMEOUTS_PER_ELECTION + PROBED_WITHIN;
         let is_over = is_as_before || has_other_cause || lasts;
-        let change = StatusTransition {
+        let change = RaftClusterStatusTransition {
             from: with_held(last, before),
             to: with_held(status, if is_over { &status.conditions } else { before }),
             has_deferred: is_over,
@@ -100,7 +100,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::controller::report::condition::{ConditionState, with_transition_times};
+    use crate::controller::report::condition::{StatusConditionValue, with_transition_times};
     use crate::controller::report::transitions::transitions;
 
     const FINE: (&str, bool) = ("LeaderAndMajority", true);
@@ -110,9 +110,9 @@ mod tests {
     /// A status with that reason of Available, and that value of Ready.
     fn status((reason, is_ready): (&str, bool)) -> RaftClusterStatus {
         let conditions = vec![
-            ConditionState::new("Ready", is_ready, "A", ""),
-            ConditionState::new("Available", reason == FINE.0, reason, ""),
-            ConditionState::new("QuorumAtRisk", reason == NO_LEADER, "A", ""),
+            StatusConditionValue::new("Ready", is_ready, "A", ""),
+            StatusConditionValue::new("Available", reason == FINE.0, reason, ""),
+            StatusConditionValue::new("QuorumAtRisk", reason == NO_LEADER, "A", ""),
         ];
         RaftClusterStatus {
             conditions: with_transition_times(conditions, &[], None, Timestamp::UNIX_EPOCH),
@@ -137,7 +137,7 @@ mod tests {
                 (41, FINE, "Ready Available"),
             ],
         ] {
-            let mut election = ElectionEventFilter::default();
+            let mut election = ElectionKubeEventDeferrer::default();
             let mut last = status(FINE);
             let start = Instant::now();
             for (seconds, state, expected) in steps {

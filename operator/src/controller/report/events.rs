@@ -33,7 +33,7 @@ const ACTION: &str = "Reconcile";
 pub struct KubeEventRecorder {
     client: Client,
     instance: String,
-    recent: Arc<Mutex<RecentEventCache>>,
+    recent: Arc<Mutex<RecentKubeEventCache>>,
 }
 
 impl KubeEventRecorder {
@@ -92,7 +92,7 @@ impl KubeEventRecorder {
         self.recent().remove(digest(about, reason, truncate(note)));
     }
 
-    fn recent(&self) -> MutexGuard<'_, RecentEventCache> {
+    fn recent(&self) -> MutexGuard<'_, RecentKubeEventCache> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -108,11 +108,11 @@ pub fn log_fields<'a>(
 
 /// Recently published Events: their digests, and when each was published.
 #[derive(Debug, Default)]
-struct RecentEventCache {
+struct RecentKubeEventCache {
     at: BTreeMap<u64, Instant>,
 }
 
-impl RecentEventCache {
+impl RecentKubeEventCache {
     /// Returns whether the Event has to be published, and remembers it.
     fn add(&mut self, digest: u64, now: Instant) -> bool {
         self.at
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn only_identical_events_are_suppressed() {
-        let mut recent = RecentEventCache::default();
+        let mut recent = RecentKubeEventCache::default();
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let other = ObjectReference {
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn the_oldest_event_is_forgotten_first() {
-        let mut recent = RecentEventCache::default();
+        let mut recent = RecentKubeEventCache::default();
         let now = Instant::now();
         for digest in 0..5_000 {
             assert!(recent.add(digest, now + Duration::from_millis(digest)));

@@ -186,7 +186,7 @@ mod tests {
     use crate::controller::fixture::RaftClusterFixture;
     use crate::controller::report::failure_message::describe;
     use crate::controller::view::container::PodProblem;
-    use crate::controller::view::state_machine::StateMachineView;
+    use crate::controller::view::state_machine::ObservedStateMachineContainer;
     use crate::crd::status::ExecutorState;
 
     fn set_executor(world: &mut RaftClusterFixture, node: u32, failure: Option<(u64, &str)>, stopped: bool) {
@@ -217,7 +217,7 @@ mod tests {
         problem: Option<&str>,
         runs_seconds: Option<i64>,
     ) {
-        world.pod(node).state_machine = Some(StateMachineView {
+        world.pod(node).state_machine = Some(ObservedStateMachineContainer {
             ready: runs_seconds.is_some(),
             others_ready: true,
             runs_seconds,
@@ -226,7 +226,7 @@ mod tests {
                 message: "container state-machine: ended with exit code 3".into(),
                 of_container: true,
             }),
-            ..StateMachineView::default()
+            ..ObservedStateMachineContainer::default()
         });
     }
 

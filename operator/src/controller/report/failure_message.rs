@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::executors::FailingExecutor;
 use crate::controller::view::executor::ExecutorFailureState;
-use crate::crd::executor::{ExecutorSpec, FailurePolicySpec};
+use crate::crd::executor::{ExecutorFailurePolicySpec, ExecutorSpec};
 
 /// Reason and message of the condition; none if no failure is reported.
 pub(super) fn describe(
@@ -91,16 +91,16 @@ fn retrying(executor: &ExecutorSpec) -> &'static str {
     let http = executor.http.as_ref().map(|http| &http.retry);
     let retry = http.or(executor.exec.as_ref().map(|exec| &exec.retry));
     match retry.map(|retry| (retry.on_failure, retry.max_attempts)) {
-        Some((FailurePolicySpec::Park, _)) => {
+        Some((ExecutorFailurePolicySpec::Park, _)) => {
             "it retries, and parks an operation only while other subjects succeed or when it gives up: check the endpoint or command"
         }
-        Some((FailurePolicySpec::Skip, None)) => {
+        Some((ExecutorFailurePolicySpec::Skip, None)) => {
             "it retries, and later operations wait: check the endpoint or command, or set retry.maxAttempts to skip such operations"
         }
-        Some((FailurePolicySpec::Skip, Some(_))) => {
+        Some((ExecutorFailurePolicySpec::Skip, Some(_))) => {
             "it retries, and skips the operation after retry.maxAttempts: check the endpoint or command"
         }
-        Some((FailurePolicySpec::Stop, _)) | None => {
+        Some((ExecutorFailurePolicySpec::Stop, _)) | None => {
             "it retries, and later operations wait: check the endpoint or command; with retry.onFailure: Park, other subjects would continue"
         }
     }

@@ -6,7 +6,7 @@ use raftlog_health::{
     ClusterHealth, DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind,
 };
 
-use super::condition::ConditionState;
+use super::condition::StatusConditionValue;
 use super::conditions::space::DISK_STALLED;
 use super::debounce::StateDebouncer;
 use crate::crd::status::RaftClusterStatus;
@@ -19,38 +19,38 @@ pub(super) const NO_ADVICE: DeploymentAdvice = DeploymentAdvice {
 };
 
 /// The reason and the message of condition Degraded for a problem.
-struct DegradedText {
+struct DegradedConditionText {
     reason: &'static str,
     message: &'static str,
 }
 
 /// The text for a problem that has no rule of its own. The other problems have rules that also know pods, volumes and rollouts:
 /// `conditions/finding_tests.rs` checks that, and does not compile until a new problem has a case there.
-fn degraded_text(problem: HealthFindingKind) -> Option<DegradedText> {
+fn degraded_text(problem: HealthFindingKind) -> Option<DegradedConditionText> {
     Some(match problem {
-        HealthFindingKind::LogTimeAhead => DegradedText {
+        HealthFindingKind::LogTimeAhead => DegradedConditionText {
             reason: "LogTimeAhead",
             message: "the time of the log is ahead of the members' clocks, so new operations get a time in the future: check the clocks \
                       of the Kubernetes nodes",
         },
-        HealthFindingKind::LogTimeBehind => DegradedText {
+        HealthFindingKind::LogTimeBehind => DegradedConditionText {
             reason: "LogTimeBehind",
             message: "the members' clocks have jumped ahead of the time of the log, which follows them within 20 minutes and cannot go \
                       back: check the clocks of the Kubernetes nodes now, and restart no pod while they are wrong",
         },
-        HealthFindingKind::ClocksDiffer => DegradedText {
+        HealthFindingKind::ClocksDiffer => DegradedConditionText {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
-        HealthFindingKind::DiskStalled | HealthFindingKind::NoLeaderDisksStalled => DegradedText {
+        HealthFindingKind::DiskStalled | HealthFindingKind::NoLeaderDisksStalled => DegradedConditionText {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",
         },
-        HealthFindingKind::ParkingUnavailable => DegradedText {
+        HealthFindingKind::ParkingUnavailable => DegradedConditionText {
             reason: "ParkingUnavailable",
             message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
         },
-        HealthFindingKind::Skipped => DegradedText {
+        HealthFindingKind::Skipped => DegradedConditionText {
             reason: "OperationsSkipped",
             message: "the replicator has skipped operations since its start, and does not try them again: read its log",
         },
@@ -60,16 +60,16 @@ fn degraded_text(problem: HealthFindingKind) -> Option<DegradedText> {
 
 /// A finding that no other rule of the operator reports. The most urgent sorts first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct UncoveredFinding {
+struct UnreportedHealthFinding {
     /// `raftctl health` still calls the cluster healthy.
     is_notice: bool,
     reason: &'static str,
     message: String,
 }
 
-impl UncoveredFinding {
+impl UnreportedHealthFinding {
     fn of(finding: &HealthFinding, cluster: &str) -> Option<Self> {
-        let DegradedText { reason, message } = degraded_text(finding.problem)?;
+        let DegradedConditionText { reason, message } = degraded_text(finding.problem)?;
         let mut pods: Vec<String> = finding
             .nodes
             .iter()
@@ -97,7 +97,7 @@ impl UncoveredFinding {
 /// Follows the findings of one cluster.
 #[derive(Debug, Clone, Default)]
 pub struct HealthFindingTracker {
-    debounce: StateDebouncer<UncoveredFinding>,
+    debounce: StateDebouncer<UnreportedHealthFinding>,
 }
 
 impl HealthFindingTracker {
@@ -109,16 +109,16 @@ impl HealthFindingTracker {
         cluster: &str,
         last: &RaftClusterStatus,
         now: Instant,
-    ) -> Option<ConditionState> {
+    ) -> Option<StatusConditionValue> {
         let findings = raftlog_health::findings(health, NO_ADVICE);
-        let concerns: Vec<UncoveredFinding> = findings
+        let concerns: Vec<UnreportedHealthFinding> = findings
             .iter()
-            .filter_map(|finding| UncoveredFinding::of(finding, cluster))
+            .filter_map(|finding| UnreportedHealthFinding::of(finding, cluster))
             .collect();
         let permanent = self.debounce.update(concerns.iter().cloned(), now);
         let reported = concerns.iter().filter(|concern| concern.is_in(last));
         let concern = reported.chain(permanent).min()?;
-        Some(ConditionState::new(
+        Some(StatusConditionValue::new(
             "Degraded",
             !concern.is_notice,
             concern.reason,

@@ -6,23 +6,23 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::EventType;
 
 use super::events::KubeEventRecorder;
-use super::metrics::{OperatorMetrics, StepErrorLabel, StepLabel};
+use super::metrics::{OperatorMetrics, ReconcileStepErrorLabel, ReconcileStepLabel};
 use crate::controller::apply::error::ReconcileStepError;
-use crate::controller::apply::failures::{FailedStepAttempt, StepFailureTracker};
+use crate::controller::apply::failures::{FailedReconcileStepAttempt, ReconcileFailureTracker};
 
 /// Records the outcomes of the steps of one RaftCluster or RaftConsumer.
-pub struct StepOutcomeRecorder<'a> {
+pub struct ReconcileOutcomeRecorder<'a> {
     /// The resource.
     pub about: &'a ObjectReference,
     /// Its failed steps.
-    pub failures: &'a mut StepFailureTracker,
+    pub failures: &'a mut ReconcileFailureTracker,
     /// Counters.
     pub metrics: &'a OperatorMetrics,
     /// Publishes Events.
     pub events: &'a KubeEventRecorder,
 }
 
-impl StepOutcomeRecorder<'_> {
+impl ReconcileOutcomeRecorder<'_> {
     /// Records the result of a step, and publishes its Event or its failure; returns whether it changed anything.
     pub async fn record(
         &mut self,
@@ -35,7 +35,10 @@ impl StepOutcomeRecorder<'_> {
             Ok(changed) => {
                 self.failures.succeeded(&subject);
                 if changed {
-                    self.metrics.steps.get_or_create(&StepLabel { step }).inc();
+                    self.metrics
+                        .steps
+                        .get_or_create(&ReconcileStepLabel { step })
+                        .inc();
                     if let Some((reason, message)) = event {
                         self.events
                             .report(self.about, EventType::Normal, reason, &message)
@@ -45,12 +48,12 @@ impl StepOutcomeRecorder<'_> {
                 changed
             }
             Err(error) => {
-                let attempt = FailedStepAttempt::new(step, &error);
+                let attempt = FailedReconcileStepAttempt::new(step, &error);
                 let reason = attempt.reason;
                 let message = attempt.message.clone();
                 self.metrics
                     .errors
-                    .get_or_create(&StepErrorLabel { step, reason })
+                    .get_or_create(&ReconcileStepErrorLabel { step, reason })
                     .inc();
                 if self.failures.failed(subject, attempt, Instant::now()) {
                     self.events

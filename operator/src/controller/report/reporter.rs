@@ -12,10 +12,10 @@ use raftlog_health::ClusterHealth;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::condition_metric::{ConditionMetric, ConditionMetricHandle};
+use super::condition_metric::{StatusConditionMetric, StatusConditionMetricGuard};
 use super::conditions::ClusterStatusContext;
 use super::disks;
-use super::election::ElectionEventFilter;
+use super::election::ElectionKubeEventDeferrer;
 use super::events::KubeEventRecorder;
 use super::executors::FailingExecutors;
 use super::findings::HealthFindingTracker;
@@ -25,11 +25,11 @@ use super::missing_nodes::MissingNodeTracker;
 use super::stall::DiskStallTracker;
 use super::status;
 use super::transitions::{self, transitions};
-use super::waits::WaitEventFilter;
+use super::waits::ReconcileWaitEventDebouncer;
 use crate::api::{KubeApiError, call};
-use crate::controller::apply::failures::{FailedStepAttempt, StepFailureTracker};
+use crate::controller::apply::failures::{FailedReconcileStepAttempt, ReconcileFailureTracker};
 use crate::controller::observe::listener::NamespacedName;
-use crate::controller::observe::stored::{self, ResourceRejection, raft_clusters};
+use crate::controller::observe::stored::{self, CustomResourceRejection, raft_clusters};
 use crate::controller::plan::{ClusterReconcilePlan, DesiredRaftCluster};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::{observations, raft_of};
@@ -57,14 +57,14 @@ pub struct ClusterStatusReporter {
     client: Client,
     events: KubeEventRecorder,
     key: NamespacedName,
-    conditions: ConditionMetricHandle,
+    conditions: StatusConditionMetricGuard,
     lag: ExecutionLagTracker,
     stall: DiskStallTracker,
     findings: HealthFindingTracker,
     missing_nodes: MissingNodeTracker,
     executors: FailingExecutors,
-    election: ElectionEventFilter,
-    waits: WaitEventFilter,
+    election: ElectionKubeEventDeferrer,
+    waits: ReconcileWaitEventDebouncer,
     /// The Event about an added state machine is published.
     adds_state_machine: bool,
     kills: ReportedOomKills,
@@ -76,7 +76,7 @@ impl ClusterStatusReporter {
     pub fn new(
         client: Client,
         events: KubeEventRecorder,
-        conditions: &ConditionMetric,
+        conditions: &StatusConditionMetric,
         key: NamespacedName,
     ) -> Self {
         Self {
@@ -89,8 +89,8 @@ impl ClusterStatusReporter {
             findings: HealthFindingTracker::default(),
             missing_nodes: MissingNodeTracker::default(),
             executors: FailingExecutors::default(),
-            election: ElectionEventFilter::default(),
-            waits: WaitEventFilter::default(),
+            election: ElectionKubeEventDeferrer::default(),
+            waits: ReconcileWaitEventDebouncer::default(),
             adds_state_machine: false,
             kills: ReportedOomKills::default(),
             written: None,
@@ -105,7 +105,7 @@ impl ClusterStatusReporter {
         self.findings = HealthFindingTracker::default();
         self.missing_nodes = MissingNodeTracker::default();
         self.executors = FailingExecutors::default();
-        self.election = ElectionEventFilter::default();
+        self.election = ElectionKubeEventDeferrer::default();
         self.waits.clear();
     }
 
@@ -135,7 +135,7 @@ impl ClusterStatusReporter {
         observed: &ObservedRaftCluster,
         plan: &ClusterReconcilePlan,
         watch_failure: Option<&str>,
-        failures: &mut StepFailureTracker,
+        failures: &mut ReconcileFailureTracker,
         last: &RaftClusterStatus,
     ) {
         let now = Instant::now();
@@ -200,8 +200,8 @@ impl ClusterStatusReporter {
     pub async fn report_rejection(
         &mut self,
         object: &DynamicObject,
-        rejection: &ResourceRejection,
-        failures: &mut StepFailureTracker,
+        rejection: &CustomResourceRejection,
+        failures: &mut ReconcileFailureTracker,
         last: &RaftClusterStatus,
     ) {
         let status = status::rejected(rejection, object.metadata.generation, last, Timestamp::now());
@@ -214,7 +214,7 @@ impl ClusterStatusReporter {
     }
 
     /// Reports that finalizers keep a deleted RaftCluster.
-    pub async fn report_deletion(&mut self, object: &DynamicObject, failures: &mut StepFailureTracker) {
+    pub async fn report_deletion(&mut self, object: &DynamicObject, failures: &mut ReconcileFailureTracker) {
         let finalizers = object.metadata.finalizers.as_deref().unwrap_or_default();
         if finalizers.is_empty() {
             return;
@@ -239,7 +239,7 @@ impl ClusterStatusReporter {
         uid: Option<String>,
         last: &RaftClusterStatus,
         status: RaftClusterStatus,
-        failures: &mut StepFailureTracker,
+        failures: &mut ReconcileFailureTracker,
     ) -> bool {
         self.conditions.set(&status.conditions);
         let now = Instant::now();
@@ -327,7 +327,7 @@ fn outdated_fields(stored: &Value, applied: &Value) -> Vec<String> {
 pub fn record_status_write(
     written: Result<(), KubeApiError>,
     key: &NamespacedName,
-    failures: &mut StepFailureTracker,
+    failures: &mut ReconcileFailureTracker,
     now: Instant,
 ) -> bool {
     let Err(error) = written else {
@@ -338,7 +338,7 @@ pub fn record_status_write(
         "cannot write the status of {}/{}: {error}",
         key.namespace, key.name
     );
-    let attempt = FailedStepAttempt {
+    let attempt = FailedReconcileStepAttempt {
         step: STATUS,
         reason: "StatusFailed",
         message: message.clone(),

@@ -9,11 +9,11 @@ use super::conditions::{self, ClusterStatusContext};
 use super::disks::fullest;
 use super::members::{index, members, remembered};
 use crate::ca::UnixSeconds;
-use crate::controller::observe::stored::ResourceRejection;
+use crate::controller::observe::stored::CustomResourceRejection;
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::hex;
 use crate::crd::status::{ArchiveStatus, RaftClusterStatus, TlsStatus};
-use crate::resources::meta::{WorkloadComponent, selector_text};
+use crate::resources::meta::{KubeAppComponent, selector_text};
 
 /// A status in which only indexes changed is written at most this often.
 const INDEXES_EVERY: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub fn status(
         replicas: number(pods().count()),
         ready_replicas: number(ready),
         ready: format!("{wanted_ready}/{}", cluster.spec.replicas),
-        selector: selector_text(cluster, WorkloadComponent::Node),
+        selector: selector_text(cluster, KubeAppComponent::Node),
         cluster_id: cluster_id.or_else(|| last.cluster_id.clone()),
         leader: leader_node
             .and_then(|node| context.observed.pods.get(&node))
@@ -125,7 +125,7 @@ pub fn deleted(message: &str, last: &RaftClusterStatus, now: Timestamp) -> RaftC
 
 /// The status of a RaftCluster that the operator cannot serve: only conditions change.
 pub fn rejected(
-    rejection: &ResourceRejection,
+    rejection: &CustomResourceRejection,
     generation: Option<i64>,
     last: &RaftClusterStatus,
     now: Timestamp,
@@ -191,7 +191,7 @@ mod tests {
     use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus};
 
     use super::*;
-    use crate::controller::apply::failures::StepFailureTracker;
+    use crate::controller::apply::failures::ReconcileFailureTracker;
     use crate::controller::fixture::RaftClusterFixture;
     use crate::controller::report::disks;
     use crate::controller::report::executors::FailingExecutors;
@@ -213,7 +213,7 @@ mod tests {
             raft: &raft,
             situation: &raftlog_health::ClusterHealth::new(&nodes),
             plan: &world.plan(),
-            failures: &StepFailureTracker::default(),
+            failures: &ReconcileFailureTracker::default(),
             watch_failure: None,
             lagging: None,
             is_stalled: false,

@@ -13,7 +13,7 @@ use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
 use super::conditions::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
-use crate::controller::observe::stored::ResourceRejection;
+use crate::controller::observe::stored::CustomResourceRejection;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::images::IMAGE_TOO_OLD;
@@ -52,7 +52,7 @@ const ALWAYS_REPORTED: [&str; 9] = [
 const MILD: [&str; 4] = [NODE_MISSING, OOM_KILLED, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
 
 /// Whether the last status does not report this rejection.
-pub fn is_new_rejection(last: &RaftClusterStatus, rejection: &ResourceRejection) -> bool {
+pub fn is_new_rejection(last: &RaftClusterStatus, rejection: &CustomResourceRejection) -> bool {
     !last.conditions.iter().any(|condition| {
         condition.type_ == "Degraded"
             && condition.status == "True"
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_reported_once() {
-        let rejection = |reason, message: &str| ResourceRejection {
+        let rejection = |reason, message: &str| CustomResourceRejection {
             reason,
             message: message.to_owned(),
         };

@@ -10,12 +10,12 @@ const REPORTED_MAX: usize = 64;
 
 /// The present wait of a cluster, and those that were reported.
 #[derive(Debug, Clone, Default)]
-pub struct WaitEventFilter {
+pub struct ReconcileWaitEventDebouncer {
     debounce: StateDebouncer<String>,
     reported: BTreeSet<String>,
 }
 
-impl WaitEventFilter {
+impl ReconcileWaitEventDebouncer {
     /// Takes the present wait, if any; returns its message when it has to be reported.
     pub fn update(&mut self, message: Option<&str>, now: Instant) -> Option<String> {
         let permanent = self.debounce.update(message.map(str::to_owned), now)?;
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_lasting_wait_is_reported_once() {
-        let mut waits = WaitEventFilter::default();
+        let mut waits = ReconcileWaitEventDebouncer::default();
         let start = Instant::now();
         let leader = Some("waits until a leader is elected");
         let pod = Some("waits for the nodes of demo-2");
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn the_number_of_remembered_messages_is_limited() {
-        let mut waits = WaitEventFilter::default();
+        let mut waits = ReconcileWaitEventDebouncer::default();
         let mut now = Instant::now();
         for number in 0..1_000 {
             let text = format!("waits for {number}");

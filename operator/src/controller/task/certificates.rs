@@ -8,9 +8,9 @@ use raftlog_tls::{TlsClient, TlsMode};
 
 use super::ClusterReconciler;
 use crate::ca::UnixSeconds;
-use crate::controller::apply::certificates::{CertificateContext, CertificateInputs};
+use crate::controller::apply::certificates::{CertificateReconcileContext, CertificateReconcileInputs};
 use crate::controller::apply::error::ReconcileStepError;
-use crate::controller::observe::dialer::DialMode;
+use crate::controller::observe::dialer::PodDialTlsMode;
 use crate::controller::plan::{DesiredRaftCluster, tls::uses_secrets};
 use crate::controller::report::metrics::ClusterLabel;
 use crate::controller::view::ObservedRaftCluster;
@@ -36,8 +36,8 @@ impl ClusterReconciler {
     ) -> Option<ClusterCertificates> {
         if !uses_secrets(desired, observed) {
             self.failures.succeeded(CERTIFICATES);
-            self.dialer.set(DialMode::Plaintext);
-            self.to_replicators.set(DialMode::Plaintext);
+            self.dialer.set(PodDialTlsMode::Plaintext);
+            self.to_replicators.set(PodDialTlsMode::Plaintext);
             self.set_expiry_metric(None);
             return None;
         }
@@ -92,13 +92,13 @@ impl ClusterReconciler {
     }
 
     /// The dial mode for replicators. They recognize the operator by its certificate, and then grant it every permission.
-    fn replicator_dial_mode(&self, cluster: &RaftCluster) -> DialMode {
+    fn replicator_dial_mode(&self, cluster: &RaftCluster) -> PodDialTlsMode {
         let tls = cluster.spec.tls.as_ref();
         let clients = tls.map(|tls| tls.clients).unwrap_or_default();
         match (self.certificates.client_of_replicators().cloned(), clients) {
-            (None, _) | (_, ClientTlsSpec::Off) => DialMode::Plaintext,
-            (Some(client), ClientTlsSpec::Allow) => DialMode::TlsOrPlaintext(client),
-            (Some(client), ClientTlsSpec::Require) => DialMode::Tls(client),
+            (None, _) | (_, ClientTlsSpec::Off) => PodDialTlsMode::Plaintext,
+            (Some(client), ClientTlsSpec::Allow) => PodDialTlsMode::TlsOrPlaintext(client),
+            (Some(client), ClientTlsSpec::Require) => PodDialTlsMode::Tls(client),
         }
     }
 
@@ -106,7 +106,7 @@ impl ClusterReconciler {
         &self,
         desired: &DesiredRaftCluster<'a>,
         observed: &ObservedRaftCluster,
-    ) -> Result<CertificateContext<'a>, ReconcileStepError> {
+    ) -> Result<CertificateReconcileContext<'a>, ReconcileStepError> {
         let cluster = desired.cluster;
         let now = Timestamp::now().as_second();
         let reached = |annotation| {
@@ -121,10 +121,10 @@ impl ClusterReconciler {
                 .unwrap_or_default()
         };
         let raft = raft_of(&observed.pods, desired.liveness_timeout());
-        Ok(CertificateContext {
+        Ok(CertificateReconcileContext {
             cluster,
             now,
-            inputs: CertificateInputs {
+            inputs: CertificateReconcileInputs {
                 generation: cluster.metadata.generation,
                 renew_before: reached(RENEW)?.max(revoke_before),
                 revoke_before,
@@ -140,15 +140,19 @@ impl ClusterReconciler {
 
 /// Chooses between TLS and plaintext for connections to nodes. Their TLS mode is unknown if the record was lost. Even if the spec requires
 /// TLS, the images of a new cluster may know none: then the operator has to learn that from the nodes before it can form the cluster.
-fn dial_mode(client: Option<TlsClient>, cluster: &RaftCluster, record: &OperatorClusterRecord) -> DialMode {
+fn dial_mode(
+    client: Option<TlsClient>,
+    cluster: &RaftCluster,
+    record: &OperatorClusterRecord,
+) -> PodDialTlsMode {
     match (client, record.peer_tls) {
-        (None, _) | (_, Some(TlsMode::Off | TlsMode::Allow)) => DialMode::Plaintext,
+        (None, _) | (_, Some(TlsMode::Off | TlsMode::Allow)) => PodDialTlsMode::Plaintext,
         (Some(client), Some(TlsMode::Require))
             if cluster.spec.tls.is_some() && record.good_template.is_some() =>
         {
-            DialMode::Tls(client)
+            PodDialTlsMode::Tls(client)
         }
-        (Some(client), _) => DialMode::TlsOrPlaintext(client),
+        (Some(client), _) => PodDialTlsMode::TlsOrPlaintext(client),
     }
 }
 
@@ -200,9 +204,9 @@ mod tests {
                 ..OperatorClusterRecord::default()
             };
             match dial_mode(Some(client.clone()), &cluster(spec), &record) {
-                DialMode::Plaintext => "plaintext",
-                DialMode::TlsOrPlaintext(_) => "either",
-                DialMode::Tls(_) => "tls",
+                PodDialTlsMode::Plaintext => "plaintext",
+                PodDialTlsMode::TlsOrPlaintext(_) => "either",
+                PodDialTlsMode::Tls(_) => "tls",
             }
         };
         for (spec, mode, has_worked, expected) in [

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use super::ClusterReconciler;
 use crate::api::call;
-use crate::controller::observe::spec_check::SpecCheck;
-use crate::controller::observe::stored::{ResourceRejection, raft_clusters};
+use crate::controller::observe::spec_check::ClusterSpecValidationCache;
+use crate::controller::observe::stored::{CustomResourceRejection, raft_clusters};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::{self, RETAIN_ALL};
 use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
-use crate::resources::fields::SpecFieldRecord;
+use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::{KubeObjectKind, names, tls};
 use crate::text::excerpt;
 
@@ -41,7 +41,7 @@ impl ClusterReconciler {
             self.continuity = SpecWatchContinuity::WatchFailing;
         } else if self.continuity == SpecWatchContinuity::WatchFailing {
             self.continuity = SpecWatchContinuity::Interrupted;
-            self.spec_check = SpecCheck::default();
+            self.spec_check = ClusterSpecValidationCache::default();
         }
     }
 
@@ -51,17 +51,17 @@ impl ClusterReconciler {
         &mut self,
         cluster: &mut RaftCluster,
         observed: &mut ObservedRaftCluster,
-    ) -> Result<(), ResourceRejection> {
+    ) -> Result<(), CustomResourceRejection> {
         let stored = self
             .observer
             .own_object(KubeObjectKind::ConfigMap, &names::fields(&self.key.name));
         let last = self.fields.clone();
         let last = last
-            .or_else(|| SpecFieldRecord::parse(stored.as_ref()?))
+            .or_else(|| SpecFieldPresenceRecord::parse(stored.as_ref()?))
             .or_else(|| self.legacy_field_record(observed))
             .unwrap_or_default();
         fields::restore_executor(cluster, &last)
-            .map_err(|error| ResourceRejection::invalid_spec(error.to_string()))?;
+            .map_err(|error| CustomResourceRejection::invalid_spec(error.to_string()))?;
         let mut removed = fields::removed(&last, cluster, self.continuity == SpecWatchContinuity::Continuous);
         if !removed.is_empty() && !self.crd_has(&removed).await? {
             removed.clear();
@@ -84,7 +84,7 @@ impl ClusterReconciler {
         Ok(())
     }
 
-    fn legacy_field_record(&self, observed: &ObservedRaftCluster) -> Option<SpecFieldRecord> {
+    fn legacy_field_record(&self, observed: &ObservedRaftCluster) -> Option<SpecFieldPresenceRecord> {
         let name = &self.key.name;
         let set = self.observer.own_object(KubeObjectKind::StatefulSet, name)?;
         let access = self
@@ -105,7 +105,7 @@ impl ClusterReconciler {
 
     /// Whether the CRD has all these fields. The operator may not read the CRD, but server-side apply rejects a field that it lacks, also
     /// in a dry run for the status.
-    async fn crd_has(&self, fields: &BTreeSet<String>) -> Result<bool, ResourceRejection> {
+    async fn crd_has(&self, fields: &BTreeSet<String>) -> Result<bool, CustomResourceRejection> {
         let resource = raft_clusters();
         let mut body = json!({
             "apiVersion": resource.api_version,
@@ -122,7 +122,7 @@ impl ClusterReconciler {
         match call(api.patch_status(&self.key.name, &parameters, &Patch::Apply(&body))).await {
             Ok(_) => Ok(true),
             Err(error) if error.may_be_undeclared_field() => Ok(false),
-            Err(error) => Err(ResourceRejection {
+            Err(error) => Err(CustomResourceRejection {
                 reason: CANNOT_WATCH,
                 message: format!(
                     "the operator cannot check whether the CRD has the fields that the spec no longer has, and changes nothing: {}; check \

@@ -14,16 +14,16 @@ use kube::core::DynamicObject;
 use tokio::sync::Notify;
 
 use self::fields::SpecWatchContinuity;
-use super::apply::applier::StepApplier;
+use super::apply::applier::ReconcileStepApplier;
 use super::apply::certificates::CertificateManager;
-use super::apply::failures::StepFailureTracker;
-use super::observe::access::{AccessRulesPoller, AccessRulesState};
+use super::apply::failures::ReconcileFailureTracker;
+use super::observe::access::{AccessRulesRolloutPoller, AccessRulesRolloutState};
 use super::observe::archiver::ArchiverPoller;
 use super::observe::cache::KubeObjectCache;
 use super::observe::dialer::PodDialer;
 use super::observe::listener::NamespacedName;
-use super::observe::spec_check::SpecCheck;
-use super::observe::stored::ResourceRejection;
+use super::observe::spec_check::ClusterSpecValidationCache;
+use super::observe::stored::CustomResourceRejection;
 use super::observe::watches::CANNOT_WATCH;
 use super::plan::lost_volumes::VolumeLossTracker;
 use super::plan::{self, ClusterReconcilePlan, DesiredRaftCluster, claim_template};
@@ -39,7 +39,7 @@ use super::view::raft::raft_of;
 use super::view::results::{DivergenceCheckLimiter, DivergenceMonitor};
 use crate::crd::RaftCluster;
 use crate::crd::status::{ClusterImages, RaftClusterStatus};
-use crate::resources::fields::SpecFieldRecord;
+use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::names;
 
 /// Changes within this time are reconciled together.
@@ -98,17 +98,17 @@ pub struct ClusterReconciler {
     shared: ControllerContext,
     key: NamespacedName,
     wake: Arc<Notify>,
-    spec_check: SpecCheck,
+    spec_check: ClusterSpecValidationCache,
     observer: RaftClusterObserver,
     results: DivergenceMonitor,
     archiver: ArchiverPoller,
-    access: AccessRulesPoller,
-    applier: StepApplier,
+    access: AccessRulesRolloutPoller,
+    applier: ReconcileStepApplier,
     dialer: PodDialer,
     to_replicators: PodDialer,
     certificates: CertificateManager,
     reporter: ClusterStatusReporter,
-    failures: StepFailureTracker,
+    failures: ReconcileFailureTracker,
     generation: Option<i64>,
     started: Instant,
     /// Since when no leader is known.
@@ -116,7 +116,7 @@ pub struct ClusterReconciler {
     volume_losses: VolumeLossTracker,
     rejected_size: Option<String>,
     /// The record of the spec's fields; none before this task has seen the spec.
-    fields: Option<SpecFieldRecord>,
+    fields: Option<SpecFieldPresenceRecord>,
     continuity: SpecWatchContinuity,
 }
 
@@ -128,7 +128,7 @@ impl ClusterReconciler {
         let dialer = PodDialer::default();
         let to_replicators = PodDialer::default();
         Self {
-            spec_check: SpecCheck::default(),
+            spec_check: ClusterSpecValidationCache::default(),
             observer: RaftClusterObserver::new(
                 client.clone(),
                 dialer.clone(),
@@ -138,8 +138,8 @@ impl ClusterReconciler {
             ),
             results: DivergenceMonitor::new(shared.comparisons.clone(), to_replicators.clone()),
             archiver: ArchiverPoller::default(),
-            access: AccessRulesPoller::default(),
-            applier: StepApplier::new(client.clone(), key.namespace.clone(), String::new()),
+            access: AccessRulesRolloutPoller::default(),
+            applier: ReconcileStepApplier::new(client.clone(), key.namespace.clone(), String::new()),
             dialer,
             to_replicators,
             certificates: CertificateManager::new(client.clone(), key.namespace.clone(), String::new()),
@@ -152,7 +152,7 @@ impl ClusterReconciler {
             shared,
             key,
             wake,
-            failures: StepFailureTracker::default(),
+            failures: ReconcileFailureTracker::default(),
             generation: None,
             started: Instant::now(),
             leaderless_since: None,
@@ -205,7 +205,7 @@ impl ClusterReconciler {
         let uid = metadata.uid.clone().unwrap_or_default();
         if self.applier.owner() != uid {
             let client = self.shared.client.clone();
-            self.applier = StepApplier::new(client.clone(), self.key.namespace.clone(), uid.clone());
+            self.applier = ReconcileStepApplier::new(client.clone(), self.key.namespace.clone(), uid.clone());
             self.certificates = CertificateManager::new(client, self.key.namespace.clone(), uid.clone());
             self.applier.dialer = self.dialer.clone();
             self.observer.reset(uid);
@@ -232,7 +232,7 @@ impl ClusterReconciler {
         &mut self,
         object: &DynamicObject,
         last_status: &RaftClusterStatus,
-    ) -> Result<Duration, ResourceRejection> {
+    ) -> Result<Duration, CustomResourceRejection> {
         let watch_failure = self.shared.cache.failure();
         self.note_watches(watch_failure.is_some());
         let Some(mut cluster) = self
@@ -245,7 +245,7 @@ impl ClusterReconciler {
 
         if let Some(message) = watch_failure.clone().filter(|_| !self.shared.cache.is_complete()) {
             let reason = CANNOT_WATCH;
-            return Err(ResourceRejection { reason, message });
+            return Err(CustomResourceRejection { reason, message });
         }
         if watch_failure.is_none() && !self.applier.sees_own_writes(&self.shared.cache) {
             return Ok(REQUEUE_WHILE_STALE);
@@ -287,7 +287,7 @@ impl ClusterReconciler {
         let is_unasked = observed
             .access
             .values()
-            .any(|applied| *applied == AccessRulesState::Pending);
+            .any(|applied| *applied == AccessRulesRolloutState::Pending);
         if self.started.elapsed() < FIRST_RESPONSES_TIMEOUT
             && (is_unasked || observed.pods.values().any(is_pending))
         {

@@ -13,7 +13,7 @@ use crate::controller::apply::drift;
 use crate::controller::apply::error::{CONTESTED, ReconcileStepError};
 use crate::controller::plan::ClusterReconcilePlan;
 use crate::controller::plan::step::ReconcileStep;
-use crate::controller::report::outcomes::StepOutcomeRecorder;
+use crate::controller::report::outcomes::ReconcileOutcomeRecorder;
 use crate::controller::report::reporter::STATUS;
 use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
@@ -138,7 +138,7 @@ impl ClusterReconciler {
     ) -> bool {
         let about = cluster.object_ref(&());
         let ControllerContext { metrics, events, .. } = &self.shared;
-        let mut outcomes = StepOutcomeRecorder {
+        let mut outcomes = ReconcileOutcomeRecorder {
             about: &about,
             failures: &mut self.failures,
             metrics,

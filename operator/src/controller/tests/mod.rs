@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::api_server::{MockApiServer, MockStoredSpec};
-use super::apply::applier::StepApplier;
+use super::apply::applier::ReconcileStepApplier;
 use super::observe::cache::KubeObjectCache;
 use super::observe::dialer::PodDialer;
 use super::observe::listener::NamespacedName;
@@ -417,7 +417,7 @@ async fn the_cause_of_missing_pods_is_found_on_any_page_of_events() {
 #[tokio::test]
 async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set() {
     let server = MockApiServer::default();
-    let mut applier = StepApplier::new(server.client(), "shop".into(), "u-2".into());
+    let mut applier = ReconcileStepApplier::new(server.client(), "shop".into(), "u-2".into());
     let volume = |force| ReconcileStep::ReplaceVolume {
         claim: "data-demo-1".into(),
         claim_uid: "claim".into(),
@@ -508,7 +508,7 @@ async fn a_stateful_set_is_deleted_only_if_it_can_be_created_again() {
         (taken, "2Gi", false, "kubectl label pvc data-demo-1 team=x;"),
         (rejecting, "2Gi", false, "cannot replace StatefulSet demo"),
     ] {
-        let mut applier = StepApplier::new(server.client(), "shop".into(), "u-2".into());
+        let mut applier = ReconcileStepApplier::new(server.client(), "shop".into(), "u-2".into());
         let step = ReconcileStep::ReplaceStatefulSet {
             name: "demo".into(),
             uid: "set".into(),
@@ -572,7 +572,7 @@ async fn writes_after_a_change_of_the_cache(
             .is_ok()
     );
     writer.apply_watcher_event(&change(seen));
-    let mut applier = StepApplier::new(server.client(), "shop".into(), "u-2".into());
+    let mut applier = ReconcileStepApplier::new(server.client(), "shop".into(), "u-2".into());
     let object = observer.object(planned.kind, &planned.name);
     applier.apply_object(planned, object.as_ref()).await.unwrap();
     server.written()

@@ -6,7 +6,7 @@ use raftlog_proto::v1::NodeStatus;
 use super::ObservedRaftCluster;
 use super::raft::hex;
 use crate::crd::status::ClusterImages;
-use crate::resources::feature_levels::{FIRST, KnownFeatureLevels, MemberContainer};
+use crate::resources::feature_levels::{FIRST, KnownFeatureLevels, MemberContainerKind};
 use crate::resources::pod;
 
 impl ObservedRaftCluster {
@@ -14,7 +14,7 @@ impl ObservedRaftCluster {
     pub fn feature_levels(&self) -> KnownFeatureLevels {
         let mut levels = self.record.feature_levels.clone();
         self.learn_cluster_level(&mut levels);
-        for container in MemberContainer::ALL {
+        for container in MemberContainerKind::ALL {
             self.learn_image_levels(container, &mut levels);
         }
         levels
@@ -48,7 +48,7 @@ impl ObservedRaftCluster {
         levels.level = level;
     }
 
-    fn learn_image_levels(&self, container: MemberContainer, levels: &mut KnownFeatureLevels) {
+    fn learn_image_levels(&self, container: MemberContainerKind, levels: &mut KnownFeatureLevels) {
         let templates = self.templates();
         for (_, images) in &templates {
             let image = container.image(images);
@@ -76,9 +76,9 @@ impl ObservedRaftCluster {
 }
 
 /// The highest level that a container supports, if its node reports it.
-fn highest(container: MemberContainer, status: &NodeStatus) -> Option<u32> {
+fn highest(container: MemberContainerKind, status: &NodeStatus) -> Option<u32> {
     match container {
-        MemberContainer::Node => Some(status.feature_level_max).filter(|level| *level > 0),
-        MemberContainer::Replicator => member::replicator_feature_level(status),
+        MemberContainerKind::Node => Some(status.feature_level_max).filter(|level| *level > 0),
+        MemberContainerKind::Replicator => member::replicator_feature_level(status),
     }
 }

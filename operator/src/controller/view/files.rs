@@ -10,7 +10,7 @@ const SECOND_AFTER_SECONDS: i64 = 2;
 
 /// The annotation of a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FilesAnnotation {
+pub struct PodFilesDigestAnnotation {
     /// The digest of the files; empty without an annotation.
     digest: String,
     /// The time of the first change, until the second is made.
@@ -19,7 +19,7 @@ pub struct FilesAnnotation {
     now: i64,
 }
 
-impl FilesAnnotation {
+impl PodFilesDigestAnnotation {
     /// Reads `DIGEST@SECONDS` after the first change, and `DIGEST` after the second.
     pub fn new(annotation: Option<&str>, now: Timestamp) -> Self {
         let text = annotation.unwrap_or_default();
@@ -62,7 +62,7 @@ mod tests {
             (Some("new@500"), Some("new")),
             (Some("new"), None),
         ] {
-            let files = FilesAnnotation::new(annotation, Timestamp::from_second(100).unwrap());
+            let files = PodFilesDigestAnnotation::new(annotation, Timestamp::from_second(100).unwrap());
             assert_eq!(files.next("new").as_deref(), expected, "{annotation:?}");
         }
     }

@@ -28,13 +28,13 @@ use self::restarts::PodRestartProgress;
 use self::results::DivergenceCheckReport;
 use self::stateful_set::StatefulSetView;
 use self::tls::ClusterCertificates;
-use crate::controller::observe::access::AccessRulesState;
-use crate::controller::observe::archiver::ArchiveView;
+use crate::controller::observe::access::AccessRulesRolloutState;
+use crate::controller::observe::archiver::ObservedArchiveState;
 use crate::controller::observe::missing_pods::PodCreationError;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{ClusterImages, MemberStatus, RaftClusterStatus};
-use crate::resources::fields::SpecFieldRecord;
-use crate::resources::pod_defaults::PodDefaults;
+use crate::resources::fields::SpecFieldPresenceRecord;
+use crate::resources::pod_defaults::PodDefaultsVersion;
 use crate::resources::record::OperatorClusterRecord;
 
 /// Everything that a cluster's next step depends on.
@@ -51,13 +51,13 @@ pub struct ObservedRaftCluster {
     /// The content of the record's ConfigMap; the default content before it exists.
     pub record: OperatorClusterRecord,
     /// The record of the spec's fields, brought up to date; none if there never was anything to remember.
-    pub fields: Option<SpecFieldRecord>,
+    pub fields: Option<SpecFieldPresenceRecord>,
     /// The certificates of the cluster; none before they exist, or if it has none.
     pub certificates: Option<ClusterCertificates>,
     /// The digest of the certificates and access rules that are stored for pods; none if there are none.
     pub files: Option<String>,
     /// Whether the pods that run apply the wanted access rules, by node number.
-    pub access: BTreeMap<u32, AccessRulesState>,
+    pub access: BTreeMap<u32, AccessRulesRolloutState>,
     /// Why pods of the StatefulSet are not created, if some have been missing for a while.
     pub creation_error: Option<PodCreationError>,
     /// Why it is unknown whether the Kubernetes nodes of volumes are lost, if it is.
@@ -71,7 +71,7 @@ pub struct ObservedRaftCluster {
     /// The starts of pods, by node number; empty for other executors than a state machine, and until there is a leader.
     pub restarts: BTreeMap<u32, PodRestartProgress>,
     /// The archive; none if the cluster has none.
-    pub archive: Option<ArchiveView>,
+    pub archive: Option<ObservedArchiveState>,
     /// The time for which this operator has known no leader.
     pub leaderless_seconds: u64,
     /// The time for which this operator has known that a pod of the StatefulSet has no PVC.
@@ -107,18 +107,18 @@ impl ObservedRaftCluster {
     }
 
     /// The defaults of the pods in use, or else the recorded ones, or else those of a new cluster.
-    pub fn pod_defaults(&self) -> PodDefaults {
+    pub fn pod_defaults(&self) -> PodDefaultsVersion {
         let in_use = self.stateful_set.as_ref().map(|set| set.pod_defaults);
         let released = || {
             self.record
                 .good_template
                 .as_ref()
-                .map(PodDefaults::of_released_template)
+                .map(PodDefaultsVersion::of_released_template)
         };
         in_use
             .or(self.record.pod_defaults)
             .or_else(released)
-            .unwrap_or(PodDefaults::LATEST)
+            .unwrap_or(PodDefaultsVersion::LATEST)
     }
 
     /// Whether the pod is older than the latest `kubectl rollout restart`, except for requests that earlier versions of the operator
@@ -133,7 +133,7 @@ impl ObservedRaftCluster {
     }
 
     /// The record of fields, if the spec has lost any.
-    pub fn lost_fields(&self) -> Option<&SpecFieldRecord> {
+    pub fn lost_fields(&self) -> Option<&SpecFieldPresenceRecord> {
         self.fields.as_ref().filter(|record| !record.lost.is_empty())
     }
 

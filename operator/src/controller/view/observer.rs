@@ -23,18 +23,18 @@ use crate::api::call;
 use crate::controller::observe::cache::KubeObjectCache;
 use crate::controller::observe::dialer::PodDialer;
 use crate::controller::observe::kube_nodes::{
-    KubeNodeState, VolumeBinding, VolumePlacementPoller, VolumePlacementQuery,
+    KubeNodeState, VolumeKubeNodeAffinity, VolumePlacementPoller, VolumePlacementQuery,
 };
 use crate::controller::observe::listener::NamespacedName;
 use crate::controller::observe::missing_pods::MissingPodTracker;
 use crate::controller::observe::nodes::NodeStatusWatcher;
 use crate::controller::observe::ownership;
-use crate::controller::observe::stored::ResourceRejection;
+use crate::controller::observe::stored::CustomResourceRejection;
 use crate::crd::RaftCluster;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::KubeObjectKind;
-use crate::resources::meta::WorkloadComponent;
+use crate::resources::meta::KubeAppComponent;
 use crate::resources::names::{self, PODS_MAX};
 use crate::resources::record::OperatorClusterRecord;
 
@@ -99,7 +99,7 @@ impl RaftClusterObserver {
         &mut self,
         spec: &RaftClusterSpec,
         last_status: &RaftClusterStatus,
-    ) -> Result<ObservedRaftCluster, ResourceRejection> {
+    ) -> Result<ObservedRaftCluster, CustomResourceRejection> {
         self.pin_objects();
         let set = self.stateful_set().await;
         let set_uid = set
@@ -139,10 +139,10 @@ impl RaftClusterObserver {
 
     fn oom_kills(&self, now: Timestamp) -> Vec<OomKill> {
         let components = [
-            WorkloadComponent::Node,
-            WorkloadComponent::Archive,
-            WorkloadComponent::Console,
-            WorkloadComponent::Client,
+            KubeAppComponent::Node,
+            KubeAppComponent::Archive,
+            KubeAppComponent::Console,
+            KubeAppComponent::Client,
         ];
         let pods = self.cache.pods_of(&self.key, &components);
         let mut kills: Vec<_> = pods.iter().flat_map(|pod| OomKill::all_of(pod, now)).collect();
@@ -237,7 +237,7 @@ impl RaftClusterObserver {
                 .volume
                 .as_ref()
                 .and_then(|volume| responses.by_volume.get(volume));
-            if let Some(VolumeBinding::Bound {
+            if let Some(VolumeKubeNodeAffinity::Bound {
                 is_cordoned: false, ..
             }) = response
                 && let Some(pod) = observed.pods.get_mut(node)
@@ -245,7 +245,7 @@ impl RaftClusterObserver {
                 pod.is_blocked_by_cordon = false;
             }
             match response {
-                Some(VolumeBinding::Bound {
+                Some(VolumeKubeNodeAffinity::Bound {
                     kube_node: KubeNodeState::Gone(name),
                     ..
                 }) => {
@@ -254,7 +254,7 @@ impl RaftClusterObserver {
                         unresponsive_seconds: None,
                     });
                 }
-                Some(VolumeBinding::Bound {
+                Some(VolumeKubeNodeAffinity::Bound {
                     kube_node: KubeNodeState::Unresponsive(name, since),
                     ..
                 }) => {
@@ -263,12 +263,14 @@ impl RaftClusterObserver {
                         unresponsive_seconds: Some(seconds_since(Some(&Time(*since)), now)),
                     });
                 }
-                Some(VolumeBinding::Bound {
+                Some(VolumeKubeNodeAffinity::Bound {
                     kube_node: KubeNodeState::Responsive(name),
                     ..
                 }) => claim.responsive_kube_node = Some(name.clone()),
-                Some(VolumeBinding::Movable) => claim.movable = true,
-                Some(VolumeBinding::Unknown(error)) => observed.kube_nodes_error = Some(error.clone()),
+                Some(VolumeKubeNodeAffinity::Movable) => claim.movable = true,
+                Some(VolumeKubeNodeAffinity::Unknown(error)) => {
+                    observed.kube_nodes_error = Some(error.clone())
+                }
                 None => {}
             }
         }
@@ -292,11 +294,11 @@ impl RaftClusterObserver {
         Some(json!(found)).filter(|set| ownership::is_ours(set, &self.owner))
     }
 
-    fn record(&self) -> Result<OperatorClusterRecord, ResourceRejection> {
+    fn record(&self) -> Result<OperatorClusterRecord, CustomResourceRejection> {
         let name = names::record(&self.key.name);
         match self.own_object(KubeObjectKind::ConfigMap, &name) {
             Some(record) => OperatorClusterRecord::parse(&record)
-                .map_err(|error| ResourceRejection::record_corrupt(&name, &error)),
+                .map_err(|error| CustomResourceRejection::record_corrupt(&name, &error)),
             None => Ok(OperatorClusterRecord::default()),
         }
     }

@@ -7,13 +7,13 @@ use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::container::{PodProblem, container_problem, seconds_since};
-use super::files::FilesAnnotation;
+use super::files::PodFilesDigestAnnotation;
 use super::restore::RestoreContainerOutcome;
-use super::state_machine::StateMachineView;
+use super::state_machine::ObservedStateMachineContainer;
 use super::tls::tls_report;
 use crate::ca::NodeTlsReport;
 use crate::controller::observe::kube_nodes::DRAIN_TAINTS;
-use crate::controller::observe::nodes::NodeReport;
+use crate::controller::observe::nodes::LatestNodeStatusReport;
 use crate::resources::bootstrap;
 use crate::resources::meta::{COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, ROLE};
 use crate::resources::state_machine::NAME as STATE_MACHINE;
@@ -36,7 +36,7 @@ pub struct PodView {
     /// The latest `kubectl rollout restart` before its creation.
     pub restarted_at: Option<String>,
     /// The files that its kubelet was made to fetch.
-    pub files: FilesAnnotation,
+    pub files: PodFilesDigestAnnotation,
     /// The outcome of its restore container.
     pub restore: Option<RestoreContainerOutcome>,
     /// The original, if its node has ended because its data are a copy.
@@ -68,7 +68,7 @@ pub struct PodView {
     /// Why its node or its replicator does not run.
     pub problem: Option<PodProblem>,
     /// Its container for a state machine, if any.
-    pub state_machine: Option<StateMachineView>,
+    pub state_machine: Option<ObservedStateMachineContainer>,
     /// The status of its node, if that responds.
     pub node: Option<NodeStatus>,
     /// TLS as its node reports it; none for an earlier version.
@@ -79,7 +79,7 @@ pub struct PodView {
 
 impl PodView {
     /// The view of an API object and of its node's latest report.
-    pub fn new(pod: &Pod, report: NodeReport, now: Timestamp) -> Self {
+    pub fn new(pod: &Pod, report: LatestNodeStatusReport, now: Timestamp) -> Self {
         let created = pod.metadata.creation_timestamp.as_ref();
         let status = pod.status.as_ref();
         let conditions = status
@@ -96,16 +96,16 @@ impl PodView {
         let unready_since = ready_condition.and_then(|condition| condition.last_transition_time.as_ref());
         let problem = problem(pod, age_seconds);
         let (node, unreachable) = match report {
-            NodeReport::Status(status) => (Some(*status), false),
-            NodeReport::Pending => (None, ip.is_none() || problem.is_some()),
-            NodeReport::Unreachable => (None, true),
+            LatestNodeStatusReport::Status(status) => (Some(*status), false),
+            LatestNodeStatusReport::Pending => (None, ip.is_none() || problem.is_some()),
+            LatestNodeStatusReport::Unreachable => (None, true),
         };
         Self {
             name: pod.name_any(),
             uid: pod.uid().unwrap_or_default(),
             revision: pod.annotations().get(REVISION).cloned(),
             restarted_at: pod.annotations().get(RESTARTED_AT).cloned(),
-            files: FilesAnnotation::new(pod.annotations().get(FILES).map(String::as_str), now),
+            files: PodFilesDigestAnnotation::new(pod.annotations().get(FILES).map(String::as_str), now),
             restore: RestoreContainerOutcome::of(pod),
             copy_of: copy_of(pod),
             initializing: is_initializing(pod),
@@ -128,7 +128,7 @@ impl PodView {
             is_blocked_by_cordon: conditions.iter().any(names_cordon),
             started: node_started(pod),
             problem,
-            state_machine: StateMachineView::new(pod, age_seconds, now),
+            state_machine: ObservedStateMachineContainer::new(pod, age_seconds, now),
             tls: node.as_ref().and_then(tls_report),
             node,
             unreachable,
@@ -152,7 +152,7 @@ impl PodView {
     pub fn is_settled(&self) -> bool {
         self.state_machine
             .as_ref()
-            .is_none_or(StateMachineView::is_settled)
+            .is_none_or(ObservedStateMachineContainer::is_settled)
     }
 
     /// Why one of its containers does not run.
@@ -255,7 +255,7 @@ mod tests {
         let pod: Pod = from_yaml(yaml);
         PodView::new(
             &pod,
-            NodeReport::Pending,
+            LatestNodeStatusReport::Pending,
             Timestamp::from_second(1_000_000_100).unwrap(),
         )
     }

@@ -18,12 +18,12 @@ pub struct PodRestartProgress {
     /// The last operation that was committed when the operator first saw the pod.
     pub commit_index: u64,
     /// The comparison of its results with those of the other pods.
-    pub comparison: FirstComparisonState,
+    pub comparison: FirstDivergenceCheckState,
 }
 
 /// The first comparison after a state machine has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FirstComparisonState {
+pub enum FirstDivergenceCheckState {
     /// It has not begun.
     Due,
     /// It has begun.
@@ -73,7 +73,7 @@ impl ObservedRaftCluster {
             ));
         }
         restart
-            .filter(|restart| restart.comparison != FirstComparisonState::Done)
+            .filter(|restart| restart.comparison != FirstDivergenceCheckState::Done)
             .map(|_| format!("the results of the state machine of {name} are compared with the others"))
     }
 

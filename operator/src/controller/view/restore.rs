@@ -18,13 +18,13 @@ pub enum RestoreContainerOutcome {
     /// Its latest attempt failed with this line.
     Failed(String),
     /// Its latest attempt needed a confirmation.
-    Rejected(RestoreRewindWarning),
+    Rejected(RestoreDataLossWarning),
 }
 
 /// The termination message of a restore that may lose operations of `spec.archive`. Each text is one line for people.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum RestoreRewindWarning {
+pub enum RestoreDataLossWarning {
     /// That archive has these newer operations.
     Loses(String),
     /// That archive cannot be read, because of this error.

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use super::pod::PodView;
-use super::restarts::{FirstComparisonState, PodRestartProgress, has_executed};
+use super::restarts::{FirstDivergenceCheckState, PodRestartProgress, has_executed};
 use crate::controller::observe::dialer::PodDialer;
 use crate::resources::names::REPLICATOR_PORT;
 use crate::text::excerpt;
@@ -46,7 +46,7 @@ pub struct DivergenceCheckReport {
 
 /// Label `result` of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ComparisonLabel {
+pub struct DivergenceCheckResultLabel {
     /// `equal`, `different`, `allowed` or `unknown`.
     pub result: &'static str,
 }
@@ -55,12 +55,12 @@ pub struct ComparisonLabel {
 #[derive(Debug, Clone)]
 pub struct DivergenceCheckLimiter {
     slots: Arc<Semaphore>,
-    counts: Family<ComparisonLabel, Counter>,
+    counts: Family<DivergenceCheckResultLabel, Counter>,
 }
 
 impl DivergenceCheckLimiter {
     /// Comparisons are added to `counts`.
-    pub fn new(counts: Family<ComparisonLabel, Counter>) -> Self {
+    pub fn new(counts: Family<DivergenceCheckResultLabel, Counter>) -> Self {
         Self {
             slots: Arc::new(Semaphore::new(CLUSTERS_MAX)),
             counts,
@@ -147,12 +147,12 @@ impl DivergenceMonitor {
             let restart = self.restarts.entry(*node).or_insert_with(|| PodRestartProgress {
                 uid: pod.uid.clone(),
                 commit_index,
-                comparison: FirstComparisonState::Due,
+                comparison: FirstDivergenceCheckState::Due,
             });
             if !has_executed(pod, restart.commit_index) {
-                restart.comparison = FirstComparisonState::Due;
-            } else if restart.comparison == FirstComparisonState::Due && self.running.is_empty() {
-                restart.comparison = FirstComparisonState::Running;
+                restart.comparison = FirstDivergenceCheckState::Due;
+            } else if restart.comparison == FirstDivergenceCheckState::Due && self.running.is_empty() {
+                restart.comparison = FirstDivergenceCheckState::Running;
                 // The state machine may have applied all operations again, so its results are compared from the beginning.
                 self.progress.0.remove(node);
                 is_awaited = true;
@@ -164,8 +164,8 @@ impl DivergenceMonitor {
     /// A comparison that has failed ends too: otherwise no pod would restart in a cluster whose replicators reject the operator.
     fn end_first_comparisons(&mut self) {
         for restart in self.restarts.values_mut() {
-            if restart.comparison == FirstComparisonState::Running && self.running.is_empty() {
-                restart.comparison = FirstComparisonState::Done;
+            if restart.comparison == FirstDivergenceCheckState::Running && self.running.is_empty() {
+                restart.comparison = FirstDivergenceCheckState::Done;
             }
         }
     }
@@ -311,7 +311,10 @@ async fn compare(
     let compared = tokio::task::spawn_blocking(move || ResultComparison::new(cluster_id, count, &responses));
     let comparison = compared.await.ok()?;
     let result = result(&comparison);
-    shared.counts.get_or_create(&ComparisonLabel { result }).inc();
+    shared
+        .counts
+        .get_or_create(&DivergenceCheckResultLabel { result })
+        .inc();
     let is_complete = members.iter().all(|node| comparison.nodes.contains(node));
     Some(FinishedDivergenceCheck {
         results: DivergenceCheckReport {
@@ -422,10 +425,10 @@ mod tests {
         );
         // The pod, the committed and the executed operations, and what follows from them.
         for (uid, commit_index, executed_index, expected) in [
-            ("a", 5, 5, (5, FirstComparisonState::Done)),
-            ("b", 9, 5, (9, FirstComparisonState::Due)),
-            ("b", 20, 9, (9, FirstComparisonState::Done)),
-            ("b", 20, 0, (9, FirstComparisonState::Due)),
+            ("a", 5, 5, (5, FirstDivergenceCheckState::Done)),
+            ("b", 9, 5, (9, FirstDivergenceCheckState::Due)),
+            ("b", 20, 9, (9, FirstDivergenceCheckState::Done)),
+            ("b", 20, 0, (9, FirstDivergenceCheckState::Due)),
         ] {
             world.pod(1).uid = uid.into();
             world.execute(1, executed_index);
@@ -441,13 +444,13 @@ mod tests {
     const REJECTS: u64 = 403;
 
     /// Knows the results of operations 5 and 6.
-    struct MockResultLog {
+    struct MockExecutionResultLog {
         node: u32,
         last_result: u64,
     }
 
     #[tonic::async_trait]
-    impl ResultLog for MockResultLog {
+    impl ResultLog for MockExecutionResultLog {
         async fn get_result_hashes(
             &self,
             request: Request<GetResultHashesRequest>,
@@ -474,7 +477,7 @@ mod tests {
     async fn serve(node: u32, last_result: u64) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let service = ResultLogServer::new(MockResultLog { node, last_result });
+        let service = ResultLogServer::new(MockExecutionResultLog { node, last_result });
         let server = Server::builder().add_service(service);
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
         address
@@ -513,7 +516,7 @@ mod tests {
             let is_rejected = last_results == [REJECTS; 3];
             let blocker = results.blocker.unwrap_or_default();
             assert_eq!(blocker.contains("may not read"), is_rejected, "{blocker}");
-            let label = ComparisonLabel { result: label };
+            let label = DivergenceCheckResultLabel { result: label };
             assert_eq!(shared.counts.get_or_create(&label).get(), 1, "{label:?}");
         }
     }

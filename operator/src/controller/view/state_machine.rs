@@ -13,7 +13,7 @@ const SETTLED_SECONDS: i64 = 10;
 
 /// The state of a state machine's container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StateMachineView {
+pub struct ObservedStateMachineContainer {
     /// Whether Kubernetes considers it ready: it runs and has passed its startup probe.
     pub ready: bool,
     /// Whether Kubernetes considers all other containers of its pod ready.
@@ -28,7 +28,7 @@ pub struct StateMachineView {
     pub problem: Option<PodProblem>,
 }
 
-impl StateMachineView {
+impl ObservedStateMachineContainer {
     /// The view of the pod's container, if any.
     pub(super) fn new(pod: &Pod, age_seconds: i64, now: Timestamp) -> Option<Self> {
         let statuses = pod.status.as_ref()?.container_statuses.as_deref()?;
@@ -119,7 +119,7 @@ mod tests {
 
     const NOW: i64 = 1_000_000_100;
 
-    fn view(machine: &Value, others_ready: bool) -> StateMachineView {
+    fn view(machine: &Value, others_ready: bool) -> ObservedStateMachineContainer {
         let status = |name: &str, ready: bool| json!({"name": name, "image": "x", "imageID": "", "ready": ready, "restartCount": 0});
         let mut own = status(NAME, false);
         own.as_object_mut()
@@ -130,7 +130,7 @@ mod tests {
             "status": {"containerStatuses": [status("node", others_ready), status("replicator", true), own]},
         });
         let now = Timestamp::from_second(NOW).unwrap();
-        StateMachineView::new(&serde_json::from_value(pod).unwrap(), 100, now).unwrap()
+        ObservedStateMachineContainer::new(&serde_json::from_value(pod).unwrap(), 100, now).unwrap()
     }
 
     fn at(seconds_ago: i64) -> String {
@@ -144,7 +144,11 @@ mod tests {
             json!({"metadata": {"name": "demo-0"}}),
             json!({"metadata": {"name": "demo-0"}, "status": {"containerStatuses": [node]}}),
         ] {
-            let view = StateMachineView::new(&serde_json::from_value(pod).unwrap(), 0, Timestamp::UNIX_EPOCH);
+            let view = ObservedStateMachineContainer::new(
+                &serde_json::from_value(pod).unwrap(),
+                0,
+                Timestamp::UNIX_EPOCH,
+            );
             assert_eq!(view, None);
         }
     }

@@ -9,7 +9,7 @@ use crate::crd::status::ClusterImages;
 use crate::resources::home;
 use crate::resources::meta::RESTARTED_AT;
 use crate::resources::pod::{images_of, revision};
-use crate::resources::pod_defaults::PodDefaults;
+use crate::resources::pod_defaults::PodDefaultsVersion;
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::tls::has_certificates;
 
@@ -38,7 +38,7 @@ pub struct StatefulSetView {
     /// The images of its template.
     pub images: ClusterImages,
     /// The defaults that its template was made with.
-    pub pod_defaults: PodDefaults,
+    pub pod_defaults: PodDefaultsVersion,
     /// Whether its pods read certificates.
     pub has_certificates: bool,
     /// The latest `kubectl rollout restart`.
@@ -66,7 +66,7 @@ impl StatefulSetView {
                 .map(str::to_owned),
             home: body.pointer("/spec/template").and_then(home::of_template),
             images: body.pointer("/spec/template").map(images_of).unwrap_or_default(),
-            pod_defaults: PodDefaults::of_stateful_set(body),
+            pod_defaults: PodDefaultsVersion::of_stateful_set(body),
             has_certificates: body.pointer("/spec/template").is_some_and(has_certificates),
             restarted_at: body
                 .pointer("/spec/template/metadata/annotations")

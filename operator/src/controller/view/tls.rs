@@ -5,7 +5,7 @@ use raftlog_proto::v1::NodeStatus;
 use raftlog_tls::TlsMode;
 
 use super::ObservedRaftCluster;
-use crate::ca::{CertificateSet, MemberTlsState, NodeTlsReport, UnixSeconds, mode};
+use crate::ca::{CaAndNodeCertificates, MemberTlsState, NodeTlsReport, UnixSeconds, mode};
 use crate::crd::RaftCluster;
 use crate::crd::tls::{ClientTlsSpec, PeerTlsSpec};
 
@@ -36,7 +36,7 @@ pub struct ClusterCertificates {
 
 impl ClusterCertificates {
     /// The public parts of the two sets of certificates.
-    pub fn new(peers: &CertificateSet, serving: &CertificateSet) -> Self {
+    pub fn new(peers: &CaAndNodeCertificates, serving: &CaAndNodeCertificates) -> Self {
         Self {
             peer_cas: peers.trusted.clone(),
             cas: serving.trusted.clone(),

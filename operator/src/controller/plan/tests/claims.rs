@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::resources::pod_defaults::PodDefaults;
+use crate::resources::pod_defaults::PodDefaultsVersion;
 
 #[test]
 fn claims_of_removed_members_are_deleted_after_their_pods() {
@@ -148,7 +148,7 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
             // No template is recorded, as a pod is not ready.
             world.observed.record.good_template = None;
             world.pod(2).ready = false;
-            world.observed.stateful_set.as_mut().unwrap().pod_defaults = PodDefaults::FIRST;
+            world.observed.stateful_set.as_mut().unwrap().pod_defaults = PodDefaultsVersion::FIRST;
             world.observed.record.pod_defaults = None;
             let revision = Some(world.revision());
             for node in 1..=3 {

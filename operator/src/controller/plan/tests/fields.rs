@@ -4,7 +4,7 @@ use super::*;
 use crate::controller::plan::fields::{
     FIELDS_LOST, complete, infer_legacy_record, next, removed, restore_executor,
 };
-use crate::resources::fields::SpecFieldRecord;
+use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::meta::CONFIRM_LOST_FIELDS;
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
@@ -130,7 +130,7 @@ fn nothing_but_labels_changes_until_the_fields_return() {
             [ReconcileStep::Label { .. }]
         ));
         assert_eq!(plan.step, None);
-        let stored = SpecFieldRecord::parse(plan.objects[0].body.as_ref().unwrap());
+        let stored = SpecFieldPresenceRecord::parse(plan.objects[0].body.as_ref().unwrap());
         assert_eq!(stored, world.observed.fields);
     }
     observe_spec(&mut world, SIGNED, 3, true);
@@ -204,7 +204,7 @@ fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything(
     const LIMIT: &str = "replicator: {retention: {age: 1h}}";
     let mut world = running(LIMIT);
     let released = pod::PinnedPodSettings {
-        defaults: resources::pod_defaults::PodDefaults::LATEST,
+        defaults: resources::pod_defaults::PodDefaultsVersion::LATEST,
         certificates: false,
         restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: true,
@@ -240,7 +240,7 @@ fn the_objects_of_a_released_operator_show_what_its_spec_had() {
     ] {
         let mut world = running(spec);
         let settings = pod::PinnedPodSettings {
-            defaults: resources::pod_defaults::PodDefaults::LATEST,
+            defaults: resources::pod_defaults::PodDefaultsVersion::LATEST,
             certificates: true,
             restore: resources::bootstrap::RestoreContainerStage::Finished,
             http_api: true,

@@ -4,7 +4,7 @@ use super::*;
 use crate::controller::view::restore::RestoreContainerOutcome;
 use crate::resources::bootstrap::RestoreContainerStage;
 use crate::resources::pod::PinnedPodSettings;
-use crate::resources::pod_defaults::PodDefaults;
+use crate::resources::pod_defaults::PodDefaultsVersion;
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
 const SPEC: &str = "replicas: 3\nbootstrap: {archive: {url: 's3://backups'}}";
@@ -68,7 +68,7 @@ fn pods_that_a_released_operator_restored_do_not_restart() {
     world.set_spec(&format!("{SPEC}\nresources: {{node: {{limits: {{cpu: '1'}}}}}}"));
     world.observed.record.is_restored = true;
     let kept = PinnedPodSettings {
-        defaults: PodDefaults::LATEST,
+        defaults: PodDefaultsVersion::LATEST,
         certificates: false,
         restore: RestoreContainerStage::Leftover,
         http_api: false,

@@ -4,9 +4,9 @@ use raftlog_client::{ResultComparison, ResultDifference};
 use raftlog_proto::v1::ExecutorFailure;
 
 use super::*;
-use crate::controller::view::restarts::{FirstComparisonState, PodRestartProgress};
+use crate::controller::view::restarts::{FirstDivergenceCheckState, PodRestartProgress};
 use crate::controller::view::results::DivergenceCheckReport;
-use crate::controller::view::state_machine::StateMachineView;
+use crate::controller::view::state_machine::ObservedStateMachineContainer;
 use crate::resources::tests::cluster;
 
 const MACHINE: &str = "replicas: 3\nreplicator: {executor: {stateMachine: {image: kv}}}";
@@ -20,11 +20,11 @@ fn with_state_machines(replicas: u32) -> RaftClusterFixture {
     let revision = world.revision();
     for node in 1..=replicas {
         world.pod(node).revision = Some(revision.clone());
-        world.pod(node).state_machine = Some(StateMachineView {
+        world.pod(node).state_machine = Some(ObservedStateMachineContainer {
             ready: true,
             others_ready: true,
             runs_seconds: Some(100),
-            ..StateMachineView::default()
+            ..ObservedStateMachineContainer::default()
         });
         world.execute(node, 50);
     }
@@ -38,7 +38,7 @@ fn rolling() -> RaftClusterFixture {
     roll_out(&mut world, "'kv:2'");
     assert_eq!(world.next_step(), "evict demo-2");
     world.pod(3).revision = Some(world.revision());
-    restarted(&mut world, FirstComparisonState::Done);
+    restarted(&mut world, FirstDivergenceCheckState::Done);
     world
 }
 
@@ -48,7 +48,7 @@ fn roll_out(world: &mut RaftClusterFixture, image: &str) {
     world.observed.record = world.record();
 }
 
-fn restarted(world: &mut RaftClusterFixture, comparison: FirstComparisonState) {
+fn restarted(world: &mut RaftClusterFixture, comparison: FirstDivergenceCheckState) {
     let restart = PodRestartProgress {
         uid: "uid-3".into(),
         commit_index: 50,
@@ -80,9 +80,9 @@ fn the_next_pod_restarts_once_the_updated_one_has_caught_up_and_is_compared() {
     world.execute(3, 49);
     assert_waits(&world, "has executed what was committed");
     world.execute(3, 50);
-    restarted(&mut world, FirstComparisonState::Running);
+    restarted(&mut world, FirstDivergenceCheckState::Running);
     assert_waits(&world, "are compared");
-    restarted(&mut world, FirstComparisonState::Done);
+    restarted(&mut world, FirstDivergenceCheckState::Done);
     assert_eq!(world.next_step(), "evict demo-1");
 
     let new = world.revision();
@@ -191,7 +191,7 @@ fn crashes(world: &mut RaftClusterFixture, node: u32) {
     let pod = world.pod(node);
     pod.ready = false;
     pod.unready_seconds = 40;
-    pod.state_machine = Some(StateMachineView {
+    pod.state_machine = Some(ObservedStateMachineContainer {
         ready: false,
         others_ready: true,
         restarts: 4,
@@ -237,11 +237,11 @@ fn a_new_spec_repairs_crashing_state_machines() {
     pod.ready = true;
     pod.unready_seconds = 0;
     pod.revision = Some(revision);
-    pod.state_machine = Some(StateMachineView {
+    pod.state_machine = Some(ObservedStateMachineContainer {
         ready: true,
         others_ready: true,
         runs_seconds: Some(1),
-        ..StateMachineView::default()
+        ..ObservedStateMachineContainer::default()
     });
     assert_eq!(
         world.next_step(),

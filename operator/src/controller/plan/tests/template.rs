@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::view::stateful_set::StatefulSetView;
-use crate::resources::pod_defaults::{self, PodDefaults};
+use crate::resources::pod_defaults::{self, PodDefaultsVersion};
 
 #[test]
 fn a_failed_rollout_stops_and_restores_the_last_good_template() {
@@ -141,7 +141,7 @@ fn pods_without_requests_neither_restart_nor_get_any() {
     }
     let mut set = world.observed.stateful_set.take().unwrap();
     set.revision = revision.clone();
-    set.pod_defaults = PodDefaults::FIRST;
+    set.pod_defaults = PodDefaultsVersion::FIRST;
     world.observed.record.pod_defaults = None;
     let requests = |world: &RaftClusterFixture| {
         let plan = world.plan();
@@ -231,7 +231,7 @@ fn a_template_that_is_too_large_is_not_recorded() {
 fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
     let mut world = RaftClusterFixture::formed(3);
     let released = pod::PinnedPodSettings {
-        defaults: PodDefaults::SECOND,
+        defaults: PodDefaultsVersion::SECOND,
         certificates: false,
         restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: false,

@@ -1,8 +1,8 @@
 //! Condition `AccessApplied`: users wait for it after a change of the access rules.
 
 use super::ClusterStatusContext;
-use crate::controller::observe::access::AccessRulesState;
-use crate::controller::report::condition::{ACCESS_APPLIED, ConditionState};
+use crate::controller::observe::access::AccessRulesRolloutState;
+use crate::controller::report::condition::{ACCESS_APPLIED, StatusConditionValue};
 use crate::resources::names::{NODE_HTTP_PORT, REPLICATOR_HTTP_PORT};
 use crate::resources::{access, tls};
 
@@ -12,12 +12,14 @@ impl ClusterStatusContext<'_> {
         self.observed
             .access
             .values()
-            .any(|applied| *applied == AccessRulesState::NotApplied)
+            .any(|applied| *applied == AccessRulesRolloutState::NotApplied)
     }
 
-    pub(super) fn access_applied(&self) -> ConditionState {
-        let state = |is, reason, message: &str| ConditionState::new(ACCESS_APPLIED, is, reason, message);
-        let unknown = |reason, message: String| ConditionState::unknown(ACCESS_APPLIED, reason, message);
+    pub(super) fn access_applied(&self) -> StatusConditionValue {
+        let state =
+            |is, reason, message: &str| StatusConditionValue::new(ACCESS_APPLIED, is, reason, message);
+        let unknown =
+            |reason, message: String| StatusConditionValue::unknown(ACCESS_APPLIED, reason, message);
         if self.observed.record.peer_tls.is_none() && !tls::is_wanted(self.desired.cluster) {
             return state(true, "NoRules", "the spec has no access rules");
         }
@@ -33,7 +35,7 @@ impl ClusterStatusContext<'_> {
         };
         let pod = &pod.name;
         match applied {
-            AccessRulesState::Applied
+            AccessRulesRolloutState::Applied
                 if access::is_incomplete(self.desired.cluster, self.observed.feature_levels().level) =>
             {
                 state(
@@ -47,7 +49,7 @@ impl ClusterStatusContext<'_> {
                     ),
                 )
             }
-            AccessRulesState::Applied => {
+            AccessRulesRolloutState::Applied => {
                 let warning = access::prefix_warning(self.desired.cluster);
                 let warning = warning.map_or_else(String::new, |warning| format!("; {warning}"));
                 state(
@@ -56,20 +58,22 @@ impl ClusterStatusContext<'_> {
                     &format!("all running nodes and replicators apply spec.access{warning}"),
                 )
             }
-            AccessRulesState::NotApplied => state(
+            AccessRulesRolloutState::NotApplied => state(
                 false,
                 "Pending",
                 &format!("pod {pod} still applies earlier access rules"),
             ),
-            AccessRulesState::Pending => unknown("NoResponse", format!("pod {pod} has not responded yet")),
-            AccessRulesState::Unresponsive => unknown(
+            AccessRulesRolloutState::Pending => {
+                unknown("NoResponse", format!("pod {pod} has not responded yet"))
+            }
+            AccessRulesRolloutState::Unresponsive => unknown(
                 "NoResponse",
                 format!(
                     "pod {pod} may apply earlier access rules: check that it runs, and that the operator reaches its ports \
                      {NODE_HTTP_PORT} and {REPLICATOR_HTTP_PORT}"
                 ),
             ),
-            AccessRulesState::Unreported => unknown(
+            AccessRulesRolloutState::Unreported => unknown(
                 "CannotConfirm",
                 format!(
                     "an image of pod {pod} is too old to report which access rules it applies: set spec.image"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kube::ResourceExt as _;
 
 use super::ClusterStatusContext;
-use crate::controller::report::condition::{ARCHIVE_BEHIND, ConditionState};
+use crate::controller::report::condition::{ARCHIVE_BEHIND, StatusConditionValue};
 use crate::resources::names;
 use crate::text::excerpt;
 
@@ -15,15 +15,16 @@ const ARCHIVE_LAG_GRACE: Duration = Duration::from_mins(2);
 const FAILING_MIN: Duration = Duration::from_secs(30);
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn archive_behind(&self) -> ConditionState {
-        let state = |is, reason, message: &str| ConditionState::new(ARCHIVE_BEHIND, is, reason, message);
+    pub(super) fn archive_behind(&self) -> StatusConditionValue {
+        let state =
+            |is, reason, message: &str| StatusConditionValue::new(ARCHIVE_BEHIND, is, reason, message);
         let Some(archive) = &self.desired.cluster.spec.archive else {
             return state(false, "NoArchive", "spec.archive is not set");
         };
         let name = names::archive(&self.desired.cluster.name_any());
         let Some(view) = &self.observed.archive else {
             let message = "the operator has not asked the archiver yet";
-            return ConditionState::unknown(ARCHIVE_BEHIND, "Unknown", message);
+            return StatusConditionValue::unknown(ARCHIVE_BEHIND, "Unknown", message);
         };
         if view.unresponsive_for > ARCHIVE_LAG_GRACE {
             let message = format!(
@@ -32,7 +33,11 @@ impl ClusterStatusContext<'_> {
             return state(true, "ArchiverSilent", &message);
         }
         let Some(status) = &view.status else {
-            return ConditionState::unknown(ARCHIVE_BEHIND, "Unknown", "the archiver has not responded yet");
+            return StatusConditionValue::unknown(
+                ARCHIVE_BEHIND,
+                "Unknown",
+                "the archiver has not responded yet",
+            );
         };
         if let Some(problem) = status
             .problem

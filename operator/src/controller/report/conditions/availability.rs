@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::ClusterStatusContext;
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 use crate::controller::view::pod::PodView;
 
 use crate::crd::state_machine::StateMachineSpec;
@@ -25,8 +25,9 @@ impl ClusterStatusContext<'_> {
         self.raft.leader.is_some() && self.situation.has_ready_majority()
     }
 
-    pub(super) fn available(&self) -> ConditionState {
-        let available = |is, reason, message: &str| ConditionState::new("Available", is, reason, message);
+    pub(super) fn available(&self) -> StatusConditionValue {
+        let available =
+            |is, reason, message: &str| StatusConditionValue::new("Available", is, reason, message);
         if self.is_available() {
             let message = "there is a leader, and a majority of voters is ready";
             return available(true, "LeaderAndMajority", message);
@@ -42,10 +43,10 @@ impl ClusterStatusContext<'_> {
         available(false, NO_LEADER, message)
     }
 
-    pub(super) fn ready(&self) -> ConditionState {
+    pub(super) fn ready(&self) -> StatusConditionValue {
         match self.unready_reason() {
-            Some(message) => ConditionState::new("Ready", false, "NotReady", message),
-            None => ConditionState::new("Ready", true, "AllReplicasVote", self.ready_message()),
+            Some(message) => StatusConditionValue::new("Ready", false, "NotReady", message),
+            None => StatusConditionValue::new("Ready", true, "AllReplicasVote", self.ready_message()),
         }
     }
 

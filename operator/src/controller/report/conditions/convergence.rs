@@ -7,14 +7,14 @@ use super::{ClusterStatusContext, word};
 use crate::controller::apply::error::PERMANENT_REASONS;
 use crate::controller::observe::missing_pods::PodCreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
-use crate::controller::report::condition::{ConditionState, RECONCILING, STALLED};
+use crate::controller::report::condition::{RECONCILING, STALLED, StatusConditionValue};
 
 impl ClusterStatusContext<'_> {
     /// The condition Reconciling. It is like Progressing, but is never true together with Stalled: kstatus takes the first of both that it
     /// finds. It is also true while a watch fails, because the operator may not have applied the spec then.
-    pub(super) fn reconciling(&self) -> ConditionState {
+    pub(super) fn reconciling(&self) -> StatusConditionValue {
         if self.stalled().is_true == Some(true) {
-            return ConditionState::new(
+            return StatusConditionValue::new(
                 RECONCILING,
                 false,
                 STALLED,
@@ -22,7 +22,7 @@ impl ClusterStatusContext<'_> {
             );
         }
         let progressing = self.progressing();
-        ConditionState {
+        StatusConditionValue {
             kind: RECONCILING,
             is_true: progressing
                 .is_true
@@ -31,9 +31,9 @@ impl ClusterStatusContext<'_> {
         }
     }
 
-    pub(super) fn stalled(&self) -> ConditionState {
+    pub(super) fn stalled(&self) -> StatusConditionValue {
         if let Some(message) = self.watch_failure {
-            return ConditionState::unknown(STALLED, CANNOT_WATCH, message);
+            return StatusConditionValue::unknown(STALLED, CANNOT_WATCH, message);
         }
         let trouble = self.plan.problem.as_ref();
         self.rejection()
@@ -49,7 +49,7 @@ impl ClusterStatusContext<'_> {
             .or_else(|| self.failing_container())
             .map_or_else(
                 || {
-                    ConditionState::new(
+                    StatusConditionValue::new(
                         STALLED,
                         false,
                         "NoObstacle",
@@ -60,20 +60,20 @@ impl ClusterStatusContext<'_> {
             )
     }
 
-    fn rejected_step(&self) -> Option<ConditionState> {
+    fn rejected_step(&self) -> Option<StatusConditionValue> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| PERMANENT_REASONS.contains(&failure.reason))?;
         Some(stalled(failure.reason, self.with_remedy(failure)))
     }
 
-    fn rejected_pods(&self) -> Option<ConditionState> {
+    fn rejected_pods(&self) -> Option<StatusConditionValue> {
         let is_rejected = matches!(self.observed.creation_error, Some(PodCreationError::Warning(_)));
         self.pods_not_created().filter(|_| is_rejected)
     }
 
     /// The condition Stalled for a container that does not start. Only pods with the present template count, because an earlier template
     /// says nothing about a corrected spec.
-    fn failing_container(&self) -> Option<ConditionState> {
+    fn failing_container(&self) -> Option<StatusConditionValue> {
         self.wanted_pods().find_map(|(_, pod)| {
             let pod =
                 pod.filter(|pod| pod.age_seconds >= START_SECONDS && pod.revision == self.plan.revision)?;
@@ -92,6 +92,6 @@ impl ClusterStatusContext<'_> {
     }
 }
 
-fn stalled(reason: &str, message: impl Into<String>) -> ConditionState {
-    ConditionState::new(STALLED, true, reason, message)
+fn stalled(reason: &str, message: impl Into<String>) -> StatusConditionValue {
+    StatusConditionValue::new(STALLED, true, reason, message)
 }

@@ -4,7 +4,7 @@ use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_S
 use super::{ClusterStatusContext, degraded_by, word};
 use crate::controller::observe::missing_pods::PodCreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 use crate::controller::view::claim::VolumeGrowthRejection;
 use crate::controller::view::memory::{OOM_KILLED, OomKill};
 use crate::text::excerpt;
@@ -19,7 +19,7 @@ const OVERDUE_SECONDS: i64 = 60;
 pub const NODE_MISSING: &str = "NodeMissing";
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn degraded(&self) -> ConditionState {
+    pub(super) fn degraded(&self) -> StatusConditionValue {
         if let Some(message) = self.watch_failure {
             return degraded_by(CANNOT_WATCH, message);
         }
@@ -62,10 +62,10 @@ impl ClusterStatusContext<'_> {
             .or_else(|| self.filling_disks())
             .or_else(|| self.finding.cloned())
             .or_else(|| self.oom_kill_notice())
-            .unwrap_or_else(|| ConditionState::new("Degraded", false, "Fine", "nothing is wrong"))
+            .unwrap_or_else(|| StatusConditionValue::new("Degraded", false, "Fine", "nothing is wrong"))
     }
 
-    fn failed_step(&self) -> Option<ConditionState> {
+    fn failed_step(&self) -> Option<StatusConditionValue> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| match failure.growth_rejection() {
             Some(VolumeGrowthRejection::Class) => false,
@@ -75,7 +75,7 @@ impl ClusterStatusContext<'_> {
         Some(degraded_by(failure.reason, self.with_remedy(failure)))
     }
 
-    pub(super) fn pods_not_created(&self) -> Option<ConditionState> {
+    pub(super) fn pods_not_created(&self) -> Option<StatusConditionValue> {
         let error = match self.observed.creation_error.as_ref()? {
             PodCreationError::Warning(message) => message,
             PodCreationError::Unexplained => &format!(
@@ -89,7 +89,7 @@ impl ClusterStatusContext<'_> {
 
     /// Reports a pod that outlasts its grace period. The StatefulSet replaces a pod only after its kubelet has confirmed the deletion,
     /// which a lost Kubernetes node never does.
-    fn overdue_pod(&self) -> Option<ConditionState> {
+    fn overdue_pod(&self) -> Option<StatusConditionValue> {
         let mut pods = self.observed.pods.iter();
         let (node, pod) = pods.find(|(_, pod)| pod.deleting && pod.overdue_seconds >= OVERDUE_SECONDS)?;
         let name = &pod.name;
@@ -104,7 +104,7 @@ impl ClusterStatusContext<'_> {
         Some(degraded_by("PodTerminating", message))
     }
 
-    fn failing_pod(&self) -> Option<ConditionState> {
+    fn failing_pod(&self) -> Option<StatusConditionValue> {
         self.wanted_pods().find_map(|(node, pod)| {
             let pod = pod.filter(|pod| pod.age_seconds >= START_SECONDS && !self.is_routine_drain(node))?;
             let problem = pod.problem.as_ref()?;
@@ -126,9 +126,14 @@ impl ClusterStatusContext<'_> {
         kills.find(|kill| kill.is_needed && kill.is_recent())
     }
 
-    fn oom_kill_notice(&self) -> Option<ConditionState> {
+    fn oom_kill_notice(&self) -> Option<StatusConditionValue> {
         let kill = self.observed.oom_kills.first()?;
-        Some(ConditionState::new("Degraded", false, OOM_KILLED, &kill.message))
+        Some(StatusConditionValue::new(
+            "Degraded",
+            false,
+            OOM_KILLED,
+            &kill.message,
+        ))
     }
 
     /// Adds a recent OOM kill to the message of a problem that it may have caused.
@@ -139,7 +144,7 @@ impl ClusterStatusContext<'_> {
         }
     }
 
-    fn missing_node(&self) -> Option<ConditionState> {
+    fn missing_node(&self) -> Option<StatusConditionValue> {
         let node = self.missing?;
         let Some(pod) = self.observed.pods.get(&node) else {
             let set = self.desired.cluster.name_any();
@@ -162,7 +167,7 @@ impl ClusterStatusContext<'_> {
     }
 
     /// A problem with a condition of its own, whose message may change with every attempt.
-    fn other_condition(&self) -> Option<ConditionState> {
+    fn other_condition(&self) -> Option<StatusConditionValue> {
         let others = [
             self.state_diverged(),
             self.executor_failing(),

@@ -10,16 +10,16 @@ use raftlog_client::ResultComparison;
 use super::ClusterStatusContext;
 use super::lost::{PodDeletionMode, replacement};
 use crate::controller::plan::dropped;
-use crate::controller::report::condition::{ConditionState, STATE_DIVERGED};
+use crate::controller::report::condition::{STATE_DIVERGED, StatusConditionValue};
 use crate::resources::names;
 
 const SAME_VERSION: &str = "run the same version of the state machine in all pods";
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn state_diverged(&self) -> ConditionState {
+    pub(super) fn state_diverged(&self) -> StatusConditionValue {
         if let Some((pod, fields)) = self.observed.dropped_values().next() {
             let message = dropped::describe(self.desired.cluster, pod, fields);
-            return ConditionState::new(STATE_DIVERGED, true, "ValuesDropped", message);
+            return StatusConditionValue::new(STATE_DIVERGED, true, "ValuesDropped", message);
         }
         let Some(message) = self.divergence().or_else(|| self.minority()) else {
             if let Some((pod, index)) = self.observed.differing_output() {
@@ -29,18 +29,18 @@ impl ClusterStatusContext<'_> {
                      STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH in its env to the commit index",
                     pod.name
                 );
-                return ConditionState::new(STATE_DIVERGED, true, "OutputsDiffer", message);
+                return StatusConditionValue::new(STATE_DIVERGED, true, "OutputsDiffer", message);
             }
             if let Some(blocker) = self.comparison_blocker() {
                 let message = format!(
                     "the operator cannot compare the results of state machines: {blocker}; compare them by raftctl verify"
                 );
-                return ConditionState::unknown(STATE_DIVERGED, "CannotCompare", message);
+                return StatusConditionValue::unknown(STATE_DIVERGED, "CannotCompare", message);
             }
             let message = "no state machines are known to differ";
-            return ConditionState::new(STATE_DIVERGED, false, "NoneDiffers", message);
+            return StatusConditionValue::new(STATE_DIVERGED, false, "NoneDiffers", message);
         };
-        ConditionState::new(STATE_DIVERGED, true, "ResultsDiffer", message)
+        StatusConditionValue::new(STATE_DIVERGED, true, "ResultsDiffer", message)
     }
 
     /// The message for a node that has found its own state machine in the minority. Nodes compare results more often than the operator

@@ -5,12 +5,12 @@ use raftlog_health::{FeatureLevelLagReason, VersionRollbackFeasibility};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
 use super::ClusterStatusContext;
-use crate::controller::report::condition::{ConditionState, FEATURE_LEVEL_PENDING};
+use crate::controller::report::condition::{FEATURE_LEVEL_PENDING, StatusConditionValue};
 use crate::resources::names;
 use crate::text::excerpt;
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn feature_level_pending(&self) -> ConditionState {
+    pub(super) fn feature_level_pending(&self) -> StatusConditionValue {
         let level = self.observed.feature_levels().level;
         let (reason, why) = match (
             self.situation.leader_status(),
@@ -18,12 +18,12 @@ impl ClusterStatusContext<'_> {
         ) {
             (None, _) | (_, Some(FeatureLevelLagReason::NoLeader)) => {
                 let message = "only a leader knows whether the feature level can be raised";
-                return ConditionState::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
+                return StatusConditionValue::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
             }
             (_, None) => {
                 let message =
                     format!("the cluster is at feature level {level}, the highest that its nodes support");
-                return ConditionState::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
+                return StatusConditionValue::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
             }
             (_, Some(FeatureLevelLagReason::OldLeader(node))) => {
                 ("OldNode", self.old_container(node, "node"))
@@ -31,7 +31,7 @@ impl ClusterStatusContext<'_> {
             (_, Some(FeatureLevelLagReason::Wait(wait, rollback))) => self.cause(wait, &rollback),
         };
         let message = format!("the cluster is at feature level {level}: {why}");
-        ConditionState::new(FEATURE_LEVEL_PENDING, true, reason, message)
+        StatusConditionValue::new(FEATURE_LEVEL_PENDING, true, reason, message)
     }
 
     fn old_container(&self, node: u32, container: &str) -> String {

@@ -11,7 +11,7 @@ use raftlog_proto::v1::{
 };
 
 use super::tests::states;
-use crate::controller::apply::failures::StepFailureTracker;
+use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::fixture::{RaftClusterFixture, member};
 use crate::controller::report::findings::NO_ADVICE;
 use crate::controller::report::lag::ExecutionLagTracker;
@@ -46,7 +46,7 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
         NoAnswer => "Available=false NoLeader", |it| it.silence(&NODES, UnreachableReason::TimedOut);
         NotFormed => "Available=false NoLeader", |it| it.world = RaftClusterFixture::unformed(3);
         LeaderSilent => "Available=false NoLeader", |it| it.silence(&[1], UnreachableReason::TimedOut);
-        Election => "Available=false NoLeader", FindingScenario::depose_leader;
+        Election => "Available=false NoLeader", HealthFindingFixture::depose_leader;
         NoLeaderKnown => "Available=false NoLeader", |it| {
             it.silence(&[3], UnreachableReason::NoPortForward);
             it.silent[0].liveness_evidence = Some(LivenessEvidence::Unknown);
@@ -152,9 +152,9 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
 }
 
 /// Describes the outcome, unless `cause` leads to both the finding and the condition.
-fn failure(kind: HealthFindingKind, condition: &str, cause: fn(&mut FindingScenario)) -> Option<String> {
+fn failure(kind: HealthFindingKind, condition: &str, cause: fn(&mut HealthFindingFixture)) -> Option<String> {
     let condition = condition.to_owned();
-    let mut scenario = FindingScenario::healthy();
+    let mut scenario = HealthFindingFixture::healthy();
     assert_eq!(scenario.findings(), []);
     assert!(!scenario.conditions().contains(&condition), "{condition}");
     cause(&mut scenario);
@@ -170,13 +170,13 @@ fn failure(kind: HealthFindingKind, condition: &str, cause: fn(&mut FindingScena
 }
 
 /// A cluster that both raftctl and the operator observe. Node 1 leads, and methods that take no node change node 3.
-struct FindingScenario {
+struct HealthFindingFixture {
     world: RaftClusterFixture,
     /// raftctl's observations of the nodes that do not respond.
     silent: Vec<NodeObservation>,
 }
 
-impl FindingScenario {
+impl HealthFindingFixture {
     fn healthy() -> Self {
         let mut world = RaftClusterFixture::formed(3);
         let mut leader = world.leader().unwrap().clone();
@@ -215,7 +215,7 @@ impl FindingScenario {
         let mut lag = ExecutionLagTracker::default();
         lag.update(&self.world.observed.pods, start);
         let lagging = lag.update(&self.world.observed.pods, start + Duration::from_mins(1));
-        states(&self.world, &StepFailureTracker::default(), None, lagging)
+        states(&self.world, &ReconcileFailureTracker::default(), None, lagging)
             .iter()
             .filter_map(|state| Some(format!("{}={} {}", state.kind, state.is_true?, state.reason)))
             .collect()

@@ -4,12 +4,13 @@ use kube::ResourceExt as _;
 use raftlog_health::{history, member};
 
 use super::ClusterStatusContext;
-use crate::controller::report::condition::{ConditionState, HISTORY_INCOMPLETE};
+use crate::controller::report::condition::{HISTORY_INCOMPLETE, StatusConditionValue};
 use crate::resources::names;
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn history_incomplete(&self) -> ConditionState {
-        let state = |is, reason, message: &str| ConditionState::new(HISTORY_INCOMPLETE, is, reason, message);
+    pub(super) fn history_incomplete(&self) -> StatusConditionValue {
+        let state =
+            |is, reason, message: &str| StatusConditionValue::new(HISTORY_INCOMPLETE, is, reason, message);
         let mut nodes = self.observed.statuses();
         let is_wanted = self.desired.retains_all()
             || nodes.any(|status| status.retain_all || member::replicator_retains_all(status) == Some(true));
@@ -38,11 +39,11 @@ impl ClusterStatusContext<'_> {
         }
         if self.observed.statuses().any(history::is_in_doubt) {
             let message = "a replicator that has its member's history does not report";
-            return ConditionState::unknown(HISTORY_INCOMPLETE, "NotReported", message);
+            return StatusConditionValue::unknown(HISTORY_INCOMPLETE, "NotReported", message);
         }
         let Some(beginnings) = self.first_indexes() else {
             let message = "the beginning of the history is not known for every voter";
-            return ConditionState::unknown(HISTORY_INCOMPLETE, "NotReported", message);
+            return StatusConditionValue::unknown(HISTORY_INCOMPLETE, "NotReported", message);
         };
         let cluster = self.desired.cluster.name_any();
         let late: Vec<String> = beginnings

@@ -2,7 +2,7 @@
 
 use super::{ClusterStatusContext, degraded_by};
 use crate::controller::plan::lost_volumes::{has_free_kube_node, lost};
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 use crate::controller::report::missing_nodes::{DRAIN_MINUTES, is_drained};
 use crate::controller::view::pod::PodView;
 
@@ -14,7 +14,7 @@ const BOUND_ELSEWHERE: [&str; 2] = [
 
 impl ClusterStatusContext<'_> {
     /// A volume that no pod can use again.
-    pub(super) fn lost_volume(&self) -> Option<ConditionState> {
+    pub(super) fn lost_volume(&self) -> Option<StatusConditionValue> {
         self.wanted_pods().find_map(|(node, pod)| {
             let claim = self.observed.claims.get(&node)?;
             let machine = lost(node, self.observed).and_then(|volume| volume.kube_node);
@@ -58,7 +58,7 @@ impl ClusterStatusContext<'_> {
     }
 
     /// A notice, because a drain is no fault.
-    pub(super) fn drained_pod(&self) -> Option<ConditionState> {
+    pub(super) fn drained_pod(&self) -> Option<StatusConditionValue> {
         let (node, pod) = self
             .wanted_pods()
             .find(|(node, _)| self.is_routine_drain(*node))?;
@@ -67,7 +67,7 @@ impl ClusterStatusContext<'_> {
             pod?.name,
             self.drain_advice(node)
         );
-        Some(ConditionState::new("Degraded", false, "Draining", message))
+        Some(StatusConditionValue::new("Degraded", false, "Draining", message))
     }
 
     fn drain_advice(&self, node: u32) -> String {

@@ -28,11 +28,11 @@ use jiff::Timestamp;
 use raftlog_health::{ClusterHealth, RaftStatusView};
 use raftlog_proto::v1::NodeStatus;
 
-use super::condition::{ConditionState, EXECUTOR_FAILING};
+use super::condition::{EXECUTOR_FAILING, StatusConditionValue};
 use super::executors::FailingExecutor;
 use super::failure_message;
 use super::lag::LAG_OPERATIONS;
-use crate::controller::apply::failures::StepFailureTracker;
+use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::{ClusterReconcilePlan, DesiredRaftCluster};
@@ -56,7 +56,7 @@ pub struct ClusterStatusContext<'a> {
     /// The next step.
     pub plan: &'a ClusterReconcilePlan,
     /// Steps that fail.
-    pub failures: &'a StepFailureTracker,
+    pub failures: &'a ReconcileFailureTracker,
     /// Why a watch fails: the observed state may be outdated.
     pub watch_failure: Option<&'a str>,
     /// The pod whose replicator lags.
@@ -64,7 +64,7 @@ pub struct ClusterStatusContext<'a> {
     /// Whether writes have waited for stalled disks for a while.
     pub is_stalled: bool,
     /// Condition Degraded for a finding of `raftctl health` that no other rule reports.
-    pub finding: Option<&'a ConditionState>,
+    pub finding: Option<&'a StatusConditionValue>,
     /// The number of a node that has been missing for a while.
     pub missing: Option<u32>,
     /// Use of volumes by node number.
@@ -74,7 +74,7 @@ pub struct ClusterStatusContext<'a> {
 }
 
 /// All conditions, in the order of the status.
-pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<ConditionState> {
+pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<StatusConditionValue> {
     vec![
         context.ready(),
         context.available(),
@@ -114,8 +114,9 @@ impl ClusterStatusContext<'_> {
             .join(", ")
     }
 
-    fn progressing(&self) -> ConditionState {
-        let progressing = |is, reason, message: &str| ConditionState::new("Progressing", is, reason, message);
+    fn progressing(&self) -> StatusConditionValue {
+        let progressing =
+            |is, reason, message: &str| StatusConditionValue::new("Progressing", is, reason, message);
         if self.desired.cluster.spec.paused {
             return progressing(false, "Paused", "spec.paused is true");
         }
@@ -149,9 +150,9 @@ impl ClusterStatusContext<'_> {
         }
     }
 
-    fn execution_lagging(&self) -> ConditionState {
+    fn execution_lagging(&self) -> StatusConditionValue {
         match self.lagging {
-            Some(pod) => ConditionState::new(
+            Some(pod) => StatusConditionValue::new(
                 "ExecutionLagging",
                 true,
                 "Behind",
@@ -159,7 +160,7 @@ impl ClusterStatusContext<'_> {
                     "the replicator of {pod} is more than {LAG_OPERATIONS} operations or 30 seconds behind, or completes nothing: check its executor"
                 ),
             ),
-            None => ConditionState::new(
+            None => StatusConditionValue::new(
                 "ExecutionLagging",
                 false,
                 "UpToDate",
@@ -168,11 +169,13 @@ impl ClusterStatusContext<'_> {
         }
     }
 
-    fn executor_failing(&self) -> ConditionState {
+    fn executor_failing(&self) -> StatusConditionValue {
         let executor = self.desired.cluster.spec.replicator.executor();
         match failure_message::describe(self.failing, &executor) {
-            Some((reason, message)) => ConditionState::new(EXECUTOR_FAILING, true, &word(&reason), message),
-            None => ConditionState::new(
+            Some((reason, message)) => {
+                StatusConditionValue::new(EXECUTOR_FAILING, true, &word(&reason), message)
+            }
+            None => StatusConditionValue::new(
                 EXECUTOR_FAILING,
                 false,
                 "NoneFails",
@@ -181,17 +184,17 @@ impl ClusterStatusContext<'_> {
         }
     }
 
-    fn paused(&self) -> ConditionState {
+    fn paused(&self) -> StatusConditionValue {
         if self.desired.cluster.spec.paused {
             let message = "spec.paused is true: the operator changes nothing until it is false";
-            return ConditionState::new("ReconciliationPaused", true, "Paused", message);
+            return StatusConditionValue::new("ReconciliationPaused", true, "Paused", message);
         }
-        ConditionState::new("ReconciliationPaused", false, "NotPaused", "spec.paused is false")
+        StatusConditionValue::new("ReconciliationPaused", false, "NotPaused", "spec.paused is false")
     }
 }
 
-fn degraded_by(reason: &str, message: impl Into<String>) -> ConditionState {
-    ConditionState::new("Degraded", true, reason, message)
+fn degraded_by(reason: &str, message: impl Into<String>) -> StatusConditionValue {
+    StatusConditionValue::new("Degraded", true, reason, message)
 }
 
 /// The text as one word, as reasons of conditions have to be.

@@ -2,13 +2,13 @@
 
 use super::ClusterStatusContext;
 use crate::controller::plan::step::ReconcileStep;
-use crate::controller::report::condition::{ConditionState, VOLUME_NEARLY_FULL};
+use crate::controller::report::condition::{StatusConditionValue, VOLUME_NEARLY_FULL};
 use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::pod::PodView;
 use crate::quantity::bytes;
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn volume_nearly_full(&self) -> ConditionState {
+    pub(super) fn volume_nearly_full(&self) -> StatusConditionValue {
         let pods = self.observed.pods.iter();
         let short: Vec<_> = pods
             .filter(|(node, pod)| self.is_nearly_full(**node, pod))
@@ -17,17 +17,17 @@ impl ClusterStatusContext<'_> {
             let names: Vec<&str> = short.iter().map(|(_, pod)| pod.name.as_str()).collect();
             let (reason, advice) = self.state_of_growth(self.observed.claims.get(*first));
             let message = format!("little space is left in {}, and {advice}", names.join(", "));
-            return ConditionState::new(VOLUME_NEARLY_FULL, true, reason, message);
+            return StatusConditionValue::new(VOLUME_NEARLY_FULL, true, reason, message);
         }
         if self
             .wanted_pods()
             .any(|(node, _)| !self.disks.contains_key(&node))
         {
             let message = "not every node has reported the use of its volume";
-            return ConditionState::unknown(VOLUME_NEARLY_FULL, "NotReported", message);
+            return StatusConditionValue::unknown(VOLUME_NEARLY_FULL, "NotReported", message);
         }
         let message = "every volume had enough space when its node last reported";
-        ConditionState::new(VOLUME_NEARLY_FULL, false, "EnoughSpace", message)
+        StatusConditionValue::new(VOLUME_NEARLY_FULL, false, "EnoughSpace", message)
     }
 
     /// A node that keeps space free for its replicator may be full before its volume counts as filling.

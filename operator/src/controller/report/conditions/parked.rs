@@ -4,20 +4,20 @@ use kube::ResourceExt as _;
 use raftlog_health::member;
 
 use super::ClusterStatusContext;
-use crate::controller::report::condition::{ConditionState, OPERATIONS_PARKED};
+use crate::controller::report::condition::{OPERATIONS_PARKED, StatusConditionValue};
 
 /// The reason while nothing more can be parked, so that execution waits.
 pub const PARKING_FULL: &str = "ParkingFull";
 
 impl ClusterStatusContext<'_> {
     /// The condition `OperationsParked`. Its message has no counts, because they would change the status with every operation.
-    pub(super) fn operations_parked(&self) -> ConditionState {
+    pub(super) fn operations_parked(&self) -> StatusConditionValue {
         if self
             .observed
             .statuses()
             .all(|status| member::executor(status).is_none())
         {
-            return ConditionState::unknown(
+            return StatusConditionValue::unknown(
                 OPERATIONS_PARKED,
                 "NotReported",
                 "no replicator reports its executor",
@@ -26,7 +26,7 @@ impl ClusterStatusContext<'_> {
         let mut holding = self.situation.parking();
         holding.retain(|(_, parking)| parking.operations > 0 || parking.full);
         if holding.is_empty() {
-            return ConditionState::new(
+            return StatusConditionValue::new(
                 OPERATIONS_PARKED,
                 false,
                 "NoneParked",
@@ -48,12 +48,12 @@ impl ClusterStatusContext<'_> {
             let message = format!(
                 "an operation is too large to be parked in {pods}; execution waits: raise retry.parkedMax"
             );
-            return ConditionState::new(OPERATIONS_PARKED, true, reason, message);
+            return StatusConditionValue::new(OPERATIONS_PARKED, true, reason, message);
         }
         let message = format!(
             "operations are parked in {pods}; {state}: see kubectl raft parked {} list",
             self.desired.cluster.name_any()
         );
-        ConditionState::new(OPERATIONS_PARKED, true, reason, message)
+        StatusConditionValue::new(OPERATIONS_PARKED, true, reason, message)
     }
 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::ClusterStatusContext;
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 
 /// Reason: no node is missing, but a single Kubernetes node runs a majority.
 pub const MAJORITY_ON_ONE_MACHINE: &str = "MajorityOnOneMachine";
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn quorum_at_risk(&self) -> ConditionState {
-        let state = |is, reason, message: &str| ConditionState::new("QuorumAtRisk", is, reason, message);
+    pub(super) fn quorum_at_risk(&self) -> StatusConditionValue {
+        let state =
+            |is, reason, message: &str| StatusConditionValue::new("QuorumAtRisk", is, reason, message);
         if self.raft.leader.is_none() && self.is_forming() {
             return state(false, "NotFormed", "the cluster is being formed");
         }

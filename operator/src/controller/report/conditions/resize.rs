@@ -5,10 +5,10 @@ use raftlog_proto::v1::Member;
 
 use super::ClusterStatusContext;
 use super::lost::{PodDeletionMode, replacement};
-use crate::controller::apply::failures::StepFailure;
+use crate::controller::apply::failures::OngoingReconcileFailure;
 use crate::controller::plan::step::ReconcileStep;
 use crate::controller::plan::{claim_template, growth, requests};
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
 use crate::quantity::bytes;
 
@@ -26,7 +26,7 @@ impl ClusterStatusContext<'_> {
             .min_by_key(|size| bytes(size))
     }
 
-    pub(super) fn resize_unsupported(&self) -> ConditionState {
+    pub(super) fn resize_unsupported(&self) -> StatusConditionValue {
         let replace = self
             .next_replacement()
             .map_or_else(String::new, |next| format!("; or {next}"));
@@ -37,10 +37,10 @@ impl ClusterStatusContext<'_> {
                 claim.name,
                 claim.class.as_deref().unwrap_or("\"\"")
             );
-            return ConditionState::new(RESIZE_UNSUPPORTED, true, "ClassDiffers", message);
+            return StatusConditionValue::new(RESIZE_UNSUPPORTED, true, "ClassDiffers", message);
         }
         let state =
-            |is, reason, message: String| ConditionState::new(RESIZE_UNSUPPORTED, is, reason, message);
+            |is, reason, message: String| StatusConditionValue::new(RESIZE_UNSUPPORTED, is, reason, message);
         if let Some(failure) = self.rejection_by(VolumeGrowthRejection::Class) {
             let message = format!(
                 "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{}{replace}",
@@ -70,14 +70,14 @@ impl ClusterStatusContext<'_> {
     }
 
     /// The failure with that cause, if that cause keeps volumes from growing.
-    fn rejection_by(&self, cause: VolumeGrowthRejection) -> Option<&StepFailure> {
+    fn rejection_by(&self, cause: VolumeGrowthRejection) -> Option<&OngoingReconcileFailure> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| failure.growth_rejection() == Some(cause));
         failure.filter(|_| self.failures.growth_rejection() == Some(cause))
     }
 
     /// The message of a failure. The API server names the rule that rejects a larger volume, but no remedy.
-    pub(super) fn with_remedy(&self, failure: &StepFailure) -> String {
+    pub(super) fn with_remedy(&self, failure: &OngoingReconcileFailure) -> String {
         if failure.growth_rejection() != Some(VolumeGrowthRejection::Policy) {
             return failure.message.clone();
         }

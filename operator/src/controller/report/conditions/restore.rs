@@ -3,8 +3,8 @@
 use kube::ResourceExt as _;
 
 use super::{ClusterStatusContext, degraded_by};
-use crate::controller::report::condition::{ConditionState, RESTORED};
-use crate::controller::view::restore::{RestoreContainerOutcome, RestoreRewindWarning};
+use crate::controller::report::condition::{RESTORED, StatusConditionValue};
+use crate::controller::view::restore::{RestoreContainerOutcome, RestoreDataLossWarning};
 use crate::resources::bootstrap::{self, CONFIRM_REWIND};
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
@@ -21,8 +21,8 @@ pub const RESTORE_FAILED: &str = "RestoreFailed";
 const LINE_CHARS_MAX: usize = 1_000;
 
 impl ClusterStatusContext<'_> {
-    pub(super) fn restored(&self) -> ConditionState {
-        let state = |is, reason, message: &str| ConditionState::new(RESTORED, is, reason, message);
+    pub(super) fn restored(&self) -> StatusConditionValue {
+        let state = |is, reason, message: &str| StatusConditionValue::new(RESTORED, is, reason, message);
         let Some(archive) = bootstrap::origin(self.desired.cluster) else {
             return state(false, "NoBootstrap", "spec.bootstrap has no archive");
         };
@@ -45,7 +45,7 @@ impl ClusterStatusContext<'_> {
             }
             None if record.is_restored => {
                 let message = "the cluster was formed without a record of the origin of its data";
-                ConditionState::unknown(RESTORED, "NotRecorded", message)
+                StatusConditionValue::unknown(RESTORED, "NotRecorded", message)
             }
             None | Some(BootstrapRestoreState::Due) => match self.restore_failure() {
                 Some(message) => state(false, RESTORE_FAILED, &message),
@@ -67,7 +67,11 @@ impl ClusterStatusContext<'_> {
     }
 
     /// The condition, unless the restore has erased what the spec asks for. The spec may have changed since the first pod started.
-    fn unconfirmed_erasure(&self, url: &str, restored: &BootstrapRestoreReport) -> Option<ConditionState> {
+    fn unconfirmed_erasure(
+        &self,
+        url: &str,
+        restored: &BootstrapRestoreReport,
+    ) -> Option<StatusConditionValue> {
         let digest = bootstrap::erasure(self.desired.cluster)?;
         if restored.erased.is_some() && restored.owner.ends_with(&digest) {
             return None;
@@ -77,17 +81,21 @@ impl ClusterStatusContext<'_> {
                 "the cluster began with {url}, but version 0.2.0 has kept no record of an erasure, so it may have the data: read the \
                  operations of spec.bootstrap.archive.erase to find out"
             );
-            return Some(ConditionState::unknown(RESTORED, "NotRecorded", message));
+            return Some(StatusConditionValue::unknown(RESTORED, "NotRecorded", message));
         }
         let message = format!(
             "the cluster began with {url}, but without the present spec.bootstrap.archive.erase, so it may have the data. {}",
             self.how_to_restore_again(url)
         );
-        Some(ConditionState::new(RESTORED, false, NOT_ERASED, message))
+        Some(StatusConditionValue::new(RESTORED, false, NOT_ERASED, message))
     }
 
     /// The condition, unless the restore has undone the erasures that the spec names.
-    fn erasures_not_ignored(&self, url: &str, restored: &BootstrapRestoreReport) -> Option<ConditionState> {
+    fn erasures_not_ignored(
+        &self,
+        url: &str,
+        restored: &BootstrapRestoreReport,
+    ) -> Option<StatusConditionValue> {
         let digest = bootstrap::ignored_erasures(self.desired.cluster)?;
         if restored.owner.contains(&digest) {
             return None;
@@ -96,7 +104,7 @@ impl ClusterStatusContext<'_> {
             "the cluster began with {url}, but without the present spec.bootstrap.archive.ignoreErasures, so it may lack the data. {}",
             self.how_to_restore_again(url)
         );
-        Some(ConditionState::new(
+        Some(StatusConditionValue::new(
             RESTORED,
             false,
             ERASURES_NOT_IGNORED,
@@ -104,7 +112,7 @@ impl ClusterStatusContext<'_> {
         ))
     }
 
-    fn done(&self, url: &str, recorded: &BootstrapRestoreReport) -> ConditionState {
+    fn done(&self, url: &str, recorded: &BootstrapRestoreReport) -> StatusConditionValue {
         let copy = self
             .observed
             .fields
@@ -128,7 +136,7 @@ impl ClusterStatusContext<'_> {
             self.delivery(restored),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
-        ConditionState::new(RESTORED, true, RESTORED, parts.join("; "))
+        StatusConditionValue::new(RESTORED, true, RESTORED, parts.join("; "))
     }
 
     /// The delivery state of the executor `http` or `exec`. A restore that says nothing of it has not checked it.
@@ -172,14 +180,14 @@ impl ClusterStatusContext<'_> {
         ))
     }
 
-    fn rejected_rewind(&self, rewind: &RestoreRewindWarning) -> String {
+    fn rejected_rewind(&self, rewind: &RestoreDataLossWarning) -> String {
         let why = match rewind {
-            RestoreRewindWarning::Loses(line) => format!(
+            RestoreDataLossWarning::Loses(line) => format!(
                 "{}. To keep them, give spec.bootstrap.archive the url, endpoint and secretName of spec.archive, that clusterId, and no \
                  target. To give them up",
                 raftlog_text::one_line(line, LINE_CHARS_MAX)
             ),
-            RestoreRewindWarning::Unchecked(error) => format!(
+            RestoreDataLossWarning::Unchecked(error) => format!(
                 "the restore would lose any newer operations in spec.archive, which cannot be read: {}. Correct spec.archive, or its \
                  Secret. To restore without this check",
                 raftlog_text::one_line(error, LINE_CHARS_MAX)
@@ -194,7 +202,7 @@ impl ClusterStatusContext<'_> {
     }
 
     /// The condition Degraded, if the condition Restored has this reason.
-    pub(super) fn not_restored(&self, reason: &str) -> Option<ConditionState> {
+    pub(super) fn not_restored(&self, reason: &str) -> Option<StatusConditionValue> {
         let restored = self.restored();
         (restored.reason == reason).then(|| degraded_by(reason, restored.message))
     }

@@ -5,7 +5,7 @@ use raftlog_health::member::{self, MemberSpaceShortage};
 use raftlog_proto::v1::NodeStatus;
 
 use super::{ClusterStatusContext, degraded_by};
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 use crate::controller::report::disks::{self, DISK_FILLING};
 
 use crate::text::excerpt;
@@ -52,7 +52,7 @@ impl ClusterStatusContext<'_> {
     }
 
     /// Any full disk or log, whether submissions are rejected or not.
-    pub(super) fn lack_of_space(&self) -> Option<ConditionState> {
+    pub(super) fn lack_of_space(&self) -> Option<StatusConditionValue> {
         let lacks = self.observed.statuses().filter_map(member::space_shortage);
         Some(match lacks.min()? {
             MemberSpaceShortage::Disk => degraded_by(DISK_FULL, self.full_disks()),
@@ -89,7 +89,7 @@ impl ClusterStatusContext<'_> {
         )
     }
 
-    pub(super) fn failing_snapshots(&self) -> Option<ConditionState> {
+    pub(super) fn failing_snapshots(&self) -> Option<StatusConditionValue> {
         self.observed.responding().find_map(|(pod, status)| {
             let failure = status.snapshot_failure.as_ref();
             let failure = failure.filter(|failure| failure.attempts >= SNAPSHOT_ATTEMPTS_MIN)?;
@@ -103,10 +103,15 @@ impl ClusterStatusContext<'_> {
     }
 
     /// A warning: some clusters on small volumes use most of them all the time.
-    pub(super) fn filling_disks(&self) -> Option<ConditionState> {
+    pub(super) fn filling_disks(&self) -> Option<StatusConditionValue> {
         let filling = self.disks.iter().filter(|(_, disk)| disk.filling);
         let pods = filling.filter_map(|(node, _)| self.observed.pods.get(node));
         let message = disks::warning(pods.map(|pod| pod.name.as_str()))?;
-        Some(ConditionState::new("Degraded", false, DISK_FILLING, message))
+        Some(StatusConditionValue::new(
+            "Degraded",
+            false,
+            DISK_FILLING,
+            message,
+        ))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{ClusterStatusContext, degraded_by};
 use crate::controller::plan::terminating::{VOLUME_TERMINATING, held_by_pod, is_needed, warning};
-use crate::controller::report::condition::ConditionState;
+use crate::controller::report::condition::StatusConditionValue;
 
 /// A user who replaces a volume deletes its pod within this time after its PVC. Until then nothing is reported.
 const POD_FOLLOWS_SECONDS: i64 = 5;
@@ -11,7 +11,7 @@ const GONE_WITHIN_SECONDS: i64 = 120;
 
 impl ClusterStatusContext<'_> {
     /// Reports a PVC in Terminating that only its pod keeps from being deleted. Among several, that of the leader is reported last.
-    pub(super) fn terminating_volume(&self) -> Option<ConditionState> {
+    pub(super) fn terminating_volume(&self) -> Option<StatusConditionValue> {
         let leader = self.raft.leader.map(|(node, _)| node);
         let held = self.observed.pods.keys().filter_map(|node| {
             let (claim, pod) = held_by_pod(*node, self.observed)?;
@@ -36,7 +36,7 @@ impl ClusterStatusContext<'_> {
     }
 
     /// Reports a PVC that stays in Terminating although no pod uses it. No new pod starts until the PVC of its name is gone.
-    fn stuck_claim(&self) -> Option<ConditionState> {
+    fn stuck_claim(&self) -> Option<StatusConditionValue> {
         self.wanted_pods().find_map(|(node, pod)| {
             let claim = self.observed.claims.get(&node)?;
             let is_unused = pod.is_none_or(|pod| pod.kube_node.is_none());

@@ -11,10 +11,10 @@ use raftlog_proto::v1::{
 
 use super::*;
 use crate::ca::NodeTlsReport;
-use crate::controller::apply::failures::FailedStepAttempt;
+use crate::controller::apply::failures::FailedReconcileStepAttempt;
 use crate::controller::fixture::RaftClusterFixture;
-use crate::controller::observe::access::AccessRulesState;
-use crate::controller::observe::archiver::ArchiveView;
+use crate::controller::observe::access::AccessRulesRolloutState;
+use crate::controller::observe::archiver::ObservedArchiveState;
 use crate::controller::observe::missing_pods::PodCreationError;
 use crate::controller::plan::step::ReconcileStep;
 use crate::controller::report::condition::{
@@ -29,7 +29,7 @@ use crate::controller::view::container::PodProblem;
 use crate::controller::view::memory::OomKill;
 use crate::controller::view::raft::{observations, raft_of};
 use crate::controller::view::results::DivergenceCheckReport;
-use crate::controller::view::state_machine::StateMachineView;
+use crate::controller::view::state_machine::ObservedStateMachineContainer;
 use crate::controller::view::tls::ClusterCertificates;
 use crate::crd::RaftClusterStatus;
 
@@ -40,10 +40,10 @@ const CLASS: &str = "persistentvolumeclaims \"data-demo-0\" is forbidden: only d
 
 pub(super) fn states(
     world: &RaftClusterFixture,
-    failures: &StepFailureTracker,
+    failures: &ReconcileFailureTracker,
     watch_failure: Option<&str>,
     lagging: Option<&str>,
-) -> Vec<ConditionState> {
+) -> Vec<StatusConditionValue> {
     let desired = world.desired();
     let raft = raft_of(&world.observed.pods, desired.liveness_timeout());
     let mut absence = MissingNodeTracker::default();
@@ -96,7 +96,7 @@ pub(super) fn states(
     })
 }
 
-fn find(world: &RaftClusterFixture, failures: &StepFailureTracker, kind: &str) -> ConditionState {
+fn find(world: &RaftClusterFixture, failures: &ReconcileFailureTracker, kind: &str) -> StatusConditionValue {
     let mut states = states(world, failures, None, None).into_iter();
     states.find(|state| state.kind == kind).unwrap()
 }
@@ -104,7 +104,7 @@ fn find(world: &RaftClusterFixture, failures: &StepFailureTracker, kind: &str) -
 /// All but those about access, which are true for these clusters and no problem, and those for kstatus, which sum up the others.
 fn true_conditions(world: &RaftClusterFixture) -> Vec<&'static str> {
     const OTHERS: [&str; 4] = [ACCESS_UNRESTRICTED, ACCESS_APPLIED, RECONCILING, STALLED];
-    let states = states(world, &StepFailureTracker::default(), None, None).into_iter();
+    let states = states(world, &ReconcileFailureTracker::default(), None, None).into_iter();
     states
         .filter(|state| state.is_true == Some(true) && !OTHERS.contains(&state.kind))
         .map(|state| state.kind)
@@ -117,15 +117,15 @@ fn ready_fixture(replicas: u32) -> RaftClusterFixture {
     world
 }
 
-fn growth(reason: &'static str, message: &str) -> FailedStepAttempt {
-    FailedStepAttempt {
+fn growth(reason: &'static str, message: &str) -> FailedReconcileStepAttempt {
+    FailedReconcileStepAttempt {
         step: ReconcileStep::GROW,
         ..attempt(reason, message)
     }
 }
 
-fn attempt(reason: &'static str, message: &str) -> FailedStepAttempt {
-    FailedStepAttempt {
+fn attempt(reason: &'static str, message: &str) -> FailedReconcileStepAttempt {
+    FailedReconcileStepAttempt {
         step: "apply",
         reason,
         message: message.into(),
@@ -184,12 +184,19 @@ fn degraded_names_the_most_urgent_cause() {
         message: "storageclass x not found".into(),
         of_container: false,
     });
-    let reason =
-        |world: &RaftClusterFixture, failures: &StepFailureTracker| find(world, failures, "Degraded").reason;
-    assert_eq!(reason(&world, &StepFailureTracker::default()), "Unschedulable");
+    let reason = |world: &RaftClusterFixture, failures: &ReconcileFailureTracker| {
+        find(world, failures, "Degraded").reason
+    };
+    assert_eq!(
+        reason(&world, &ReconcileFailureTracker::default()),
+        "Unschedulable"
+    );
     world.observed.creation_error = Some(PodCreationError::Warning("exceeded quota".into()));
-    assert_eq!(reason(&world, &StepFailureTracker::default()), "PodsNotCreated");
-    let mut failures = StepFailureTracker::default();
+    assert_eq!(
+        reason(&world, &ReconcileFailureTracker::default()),
+        "PodsNotCreated"
+    );
+    let mut failures = ReconcileFailureTracker::default();
     failures.failed(
         "Service demo".into(),
         attempt("NameTaken", "exists already"),
@@ -199,7 +206,7 @@ fn degraded_names_the_most_urgent_cause() {
 }
 
 /// The type and reason of those conditions for kstatus that are true.
-fn for_kstatus(world: &RaftClusterFixture, failures: &StepFailureTracker) -> String {
+fn for_kstatus(world: &RaftClusterFixture, failures: &ReconcileFailureTracker) -> String {
     let states = states(world, failures, None, None).into_iter();
     states
         .filter(|state| state.is_true == Some(true) && [RECONCILING, STALLED].contains(&state.kind))
@@ -240,9 +247,9 @@ fn only_problems_that_need_help_stall() {
         ),
         (
             |world| {
-                world.pod(3).state_machine = Some(StateMachineView {
+                world.pod(3).state_machine = Some(ObservedStateMachineContainer {
                     problem: Some(problem("CrashLoopBackOff", true)),
-                    ..StateMachineView::default()
+                    ..ObservedStateMachineContainer::default()
                 });
             },
             "Stalled CrashLoopBackOff",
@@ -263,13 +270,13 @@ fn only_problems_that_need_help_stall() {
         let mut world = ready_fixture(3);
         change(&mut world);
         assert_eq!(
-            for_kstatus(&world, &StepFailureTracker::default()),
+            for_kstatus(&world, &ReconcileFailureTracker::default()),
             expected,
             "case {number}"
         );
     }
     for (reason, expected) in [("NameTaken", "Stalled NameTaken"), ("Postponed", "")] {
-        let mut failures = StepFailureTracker::default();
+        let mut failures = ReconcileFailureTracker::default();
         failures.failed("Service demo".into(), attempt(reason, "message"), Instant::now());
         assert_eq!(for_kstatus(&ready_fixture(3), &failures), expected);
     }
@@ -284,7 +291,7 @@ fn the_pod_of_a_corrected_spec_does_not_stall() {
         of_container: true,
         ..PodProblem::default()
     });
-    let conditions = for_kstatus(&world, &StepFailureTracker::default());
+    let conditions = for_kstatus(&world, &ReconcileFailureTracker::default());
     assert!(conditions.starts_with(RECONCILING), "{conditions}");
 }
 
@@ -317,7 +324,7 @@ fn a_dead_machine_degrades_the_cluster() {
         world.pod(3).kube_node = Some("worker-2".into());
         world.disconnect(3);
         change(&mut world);
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, "NodeMissing");
         assert!(degraded.message.contains(part), "{part}: {}", degraded.message);
         assert_eq!(
@@ -333,7 +340,7 @@ fn a_cluster_whose_disks_are_full_is_not_available() {
     let mut world = ready_fixture(3);
     world.status(3, |status| status.disk_full = true);
     assert_eq!(true_conditions(&world), ["Ready", "Available", "Degraded"]);
-    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+    let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
     assert_eq!(degraded.reason, "DiskFull");
     assert!(!degraded.message.contains("refused"), "{}", degraded.message);
     for (full, reason) in [((true, false), "DiskFull"), ((false, true), "LogFull")] {
@@ -342,7 +349,7 @@ fn a_cluster_whose_disks_are_full_is_not_available() {
         }
         assert_eq!(true_conditions(&world), ["Degraded"]);
         for kind in ["Available", "Degraded"] {
-            let state = find(&world, &StepFailureTracker::default(), kind);
+            let state = find(&world, &ReconcileFailureTracker::default(), kind);
             assert_eq!(state.reason, reason, "{kind}");
             let part = "submissions are refused, as the ";
             assert!(state.message.contains(part), "{}", state.message);
@@ -357,7 +364,7 @@ fn a_filling_volume_is_mentioned_and_degrades_nothing() {
         status.disk_bytes = 100;
         status.disk_free_bytes = 15;
     });
-    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+    let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
     assert_eq!(
         (degraded.is_true, degraded.reason.as_str()),
         (Some(false), "DiskFilling")
@@ -376,7 +383,10 @@ fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
     const KIND: &str = "VolumeNearlyFull";
     const GROWS: &str = "storage: {maxSize: 8Gi}";
     let mut world = ready_fixture(1);
-    assert_eq!(find(&world, &StepFailureTracker::default(), KIND).is_true, None);
+    assert_eq!(
+        find(&world, &ReconcileFailureTracker::default(), KIND).is_true,
+        None
+    );
     for (storage, size, capacity, percent, reason) in [
         ("storage: {}", "1Gi", "1Gi", 79, "EnoughSpace"),
         ("storage: {}", "1Gi", "1Gi", 80, "NoMaxSize"),
@@ -388,11 +398,11 @@ fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
         world.set_spec(&format!("replicas: 1\n{storage}"));
         world.size_claims(size, capacity);
         world.fill(1, 1_000, percent);
-        let state = find(&world, &StepFailureTracker::default(), KIND);
+        let state = find(&world, &ReconcileFailureTracker::default(), KIND);
         assert_eq!(state.reason, reason);
         assert_eq!(state.is_true, Some(reason != "EnoughSpace"), "{reason}");
     }
-    let mut failures = StepFailureTracker::default();
+    let mut failures = ReconcileFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     assert_eq!(find(&world, &failures, KIND).reason, "CannotGrow");
     let advice = find(&world, &failures, "StorageResizeUnsupported").message;
@@ -411,7 +421,7 @@ fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
                 attempts,
             });
         });
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, reason, "{attempts}");
         let has_cause = degraded.message.contains("UNIMPLEMENTED");
         assert_eq!(has_cause, attempts == 3, "{}", degraded.message);
@@ -444,7 +454,7 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
         world
     };
     let check = |world: &RaftClusterFixture, reason: &str, parts: [&str; 2]| {
-        let degraded = find(world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, reason, "{}", degraded.message);
         for part in parts {
             assert!(degraded.message.contains(part), "{part}: {}", degraded.message);
@@ -470,7 +480,7 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     let mut world = unschedulable();
     check(&world, "Unschedulable", ["is permanently lost", COMMANDS]);
     world.set_spec("replicas: 3\nstorage: {replaceLostAfter: 1h}");
-    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+    let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
     assert!(!degraded.message.contains("The operator"), "{}", degraded.message);
     world.observed.kube_nodes_error = Some("nodes is forbidden".into());
     check(&world, "Unschedulable", [COMMANDS, "nodes is forbidden"]);
@@ -497,7 +507,7 @@ fn a_kill_for_lack_of_memory_is_named_although_the_container_runs_again() {
         ));
         let mut world = ready_fixture(3);
         world.observed.oom_kills = OomKill::all_of(&pod, Timestamp::from_second(seconds).unwrap());
-        let state = find(&world, &StepFailureTracker::default(), "Degraded");
+        let state = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert!(
             state.is_true == Some(is) && state.message.contains(part),
             "{state:?}"
@@ -529,7 +539,7 @@ fn a_drain_is_a_fault_only_if_it_lasts_or_stops_the_cluster() {
             of_container: false,
         });
         change(&mut world);
-        let state = find(&world, &StepFailureTracker::default(), "Degraded");
+        let state = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(state.reason, reason, "{state:?}");
         assert_eq!(state.is_true, Some(reason != "Draining"));
         assert!(
@@ -552,7 +562,7 @@ fn a_drained_machine_is_to_be_uncordoned() {
             .into(),
         of_container: false,
     });
-    let message = find(&world, &StepFailureTracker::default(), "Degraded").message;
+    let message = find(&world, &ReconcileFailureTracker::default(), "Degraded").message;
     assert!(message.contains("run kubectl uncordon worker-2"), "{message}");
     assert!(
         !message.contains("kubectl delete") && !message.contains("The operator"),
@@ -570,7 +580,7 @@ fn a_machine_with_a_majority_of_the_voters_is_named() {
         for (node, machine) in (1..).zip(machines) {
             world.pod(node).kube_node = Some(machine.into());
         }
-        let state = find(&world, &StepFailureTracker::default(), "QuorumAtRisk");
+        let state = find(&world, &ReconcileFailureTracker::default(), "QuorumAtRisk");
         assert_eq!((state.is_true, state.reason.as_str()), (Some(false), reason));
         let is_named = state.message.contains("Kubernetes node b runs 3 of 5 voters");
         assert_eq!(is_named, reason == "MajorityOnOneMachine", "{}", state.message);
@@ -600,7 +610,7 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
         ("CallFailed", "not found", false, "CallFailed"),
         ("Unreachable", "no response", false, "Unreachable"),
     ] {
-        let mut failures = StepFailureTracker::default();
+        let mut failures = ReconcileFailureTracker::default();
         failures.failed("a".into(), growth(reason, message), Instant::now());
         let world = ready_fixture(3);
         let resize = find(&world, &failures, "StorageResizeUnsupported");
@@ -633,7 +643,7 @@ fn a_resize_that_the_driver_has_given_up_is_not_called_growing() {
         world.size_claims(request, "1Gi");
         world.fail_resize(1, "4Gi");
         world.fill(1, 1_000, 90);
-        let reason = |kind| find(&world, &StepFailureTracker::default(), kind).reason;
+        let reason = |kind| find(&world, &ReconcileFailureTracker::default(), kind).reason;
         assert_eq!(reason("StorageResizeUnsupported"), resize, "{size} {request}");
         assert_eq!(reason("VolumeNearlyFull"), nearly_full, "{size} {request}");
     }
@@ -642,7 +652,7 @@ fn a_resize_that_the_driver_has_given_up_is_not_called_growing() {
 /// The leader's volume comes last, and none before new PVCs have the new size.
 #[test]
 fn a_refused_resize_names_the_next_volume_to_replace() {
-    let mut failures = StepFailureTracker::default();
+    let mut failures = ReconcileFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
@@ -661,7 +671,7 @@ fn a_refused_resize_names_the_next_volume_to_replace() {
 
 #[test]
 fn the_next_volume_is_named_while_disks_are_full() {
-    let mut failures = StepFailureTracker::default();
+    let mut failures = ReconcileFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
@@ -700,8 +710,13 @@ fn volumes_of_another_class_are_named_for_replacement() {
     world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
     world.observed.record = world.record();
     world.claim_template().class = Some("fast".into());
-    let state =
-        |world: &RaftClusterFixture| find(world, &StepFailureTracker::default(), "StorageResizeUnsupported");
+    let state = |world: &RaftClusterFixture| {
+        find(
+            world,
+            &ReconcileFailureTracker::default(),
+            "StorageResizeUnsupported",
+        )
+    };
     for node in [2, 3, 1] {
         let command = format!("kubectl delete pvc data-demo-{} ", node - 1);
         assert_eq!(state(&world).reason, "ClassDiffers");
@@ -717,7 +732,7 @@ fn adopted_volumes_of_another_class_are_no_obstacle() {
     world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
     world.claim_template().class = Some("fast".into());
     world.observed.record = world.record();
-    let state = |kind| find(&world, &StepFailureTracker::default(), kind);
+    let state = |kind| find(&world, &ReconcileFailureTracker::default(), kind);
     assert_eq!(state("StorageResizeUnsupported").reason, "ClassKept");
     for (kind, expected) in [("Ready", true), ("Stalled", false), ("Degraded", false)] {
         assert_eq!(state(kind).is_true, Some(expected), "{:?}", state(kind));
@@ -744,7 +759,7 @@ fn a_terminating_volume_is_reported() {
         world.claim(1).deleting = true;
         world.claim(1).deleting_seconds = seconds;
         change(&mut world);
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert!(degraded.message.contains(part), "{part}: {degraded:?}");
     }
 }
@@ -752,7 +767,7 @@ fn a_terminating_volume_is_reported() {
 /// The commands destroy a copy of the data.
 #[test]
 fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
-    let mut failures = StepFailureTracker::default();
+    let mut failures = ReconcileFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     let cases: [(u32, bool, &str, ConditionFixtureEdit); 5] = [
         (3, true, "all voters have caught up", |_| {}),
@@ -783,7 +798,7 @@ fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
 
 #[test]
 fn a_failing_watch_degrades_the_cluster_and_stops_progress() {
-    let mut failures = StepFailureTracker::default();
+    let mut failures = ReconcileFailureTracker::default();
     failures.failed("a".into(), attempt("Refused", "no"), Instant::now());
     let states = states(&ready_fixture(3), &failures, Some("cannot watch"), None);
     let find = |kind: &str| states.iter().find(|state| state.kind == kind).unwrap();
@@ -832,10 +847,10 @@ fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
         for &node in down {
             world.disconnect(node);
         }
-        let available = find(&world, &StepFailureTracker::default(), "Available");
+        let available = find(&world, &ReconcileFailureTracker::default(), "Available");
         assert_eq!(available.reason, reason, "case {number}");
         if reason == "DiskFull" {
-            let verdict = for_kstatus(&world, &StepFailureTracker::default());
+            let verdict = for_kstatus(&world, &ReconcileFailureTracker::default());
             assert_eq!(verdict, "Stalled DiskFull", "case {number}");
         }
     }
@@ -846,11 +861,11 @@ fn a_cluster_is_unavailable_while_the_disks_of_a_majority_stall() {
     let mut world = ready_fixture(3);
     world.status(2, |status| status.disk_stalled = true);
     assert_eq!(
-        find(&world, &StepFailureTracker::default(), "Available").is_true,
+        find(&world, &ReconcileFailureTracker::default(), "Available").is_true,
         Some(true)
     );
     world.status(3, |status| status.disk_stalled = true);
-    let state = find(&world, &StepFailureTracker::default(), "Available");
+    let state = find(&world, &ReconcileFailureTracker::default(), "Available");
     assert!(
         state.is_true == Some(false) && state.message.contains("demo-1, demo-2"),
         "{state:?}"
@@ -869,7 +884,7 @@ fn a_wrong_time_of_the_log_is_reported_by_its_direction_and_size() {
         world.status(1, |status| {
             status.log_time_offset_micros = Some(seconds * 1_000_000);
         });
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!((degraded.is_true, &*degraded.reason), (Some(is_degraded), reason));
     }
 }
@@ -878,7 +893,7 @@ fn a_wrong_time_of_the_log_is_reported_by_its_direction_and_size() {
 fn a_single_stalled_disk_is_reported_and_stays_so_after_a_restart_of_the_operator() {
     let mut world = ready_fixture(3);
     world.status(2, |status| status.disk_stalled = true);
-    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+    let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
     assert_eq!((degraded.is_true, &*degraded.reason), (Some(true), "DiskStalled"));
     assert!(degraded.message.starts_with("in demo-1, "), "{degraded:?}");
 
@@ -896,7 +911,8 @@ fn a_single_stalled_disk_is_reported_and_stays_so_after_a_restart_of_the_operato
 #[test]
 fn a_lagging_replicator_is_named() {
     let lagging = |pod| {
-        let mut states = states(&ready_fixture(3), &StepFailureTracker::default(), None, pod).into_iter();
+        let mut states =
+            states(&ready_fixture(3), &ReconcileFailureTracker::default(), None, pod).into_iter();
         states.find(|state| state.kind == "ExecutionLagging").unwrap()
     };
     let state = lagging(Some("demo-1"));
@@ -928,9 +944,9 @@ fn a_stopped_executor_degrades_a_cluster_that_stays_ready() {
         true_conditions(&world),
         ["Ready", "Available", "Degraded", "ExecutorFailing"]
     );
-    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+    let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
     assert_eq!(degraded.reason, "ExecutorFailing");
-    let failing = find(&world, &StepFailureTracker::default(), "ExecutorFailing");
+    let failing = find(&world, &ReconcileFailureTracker::default(), "ExecutorFailing");
     assert_eq!(failing.reason, "Stopped");
     assert!(
         failing
@@ -941,7 +957,7 @@ fn a_stopped_executor_degrades_a_cluster_that_stays_ready() {
     );
     let fine = find(
         &ready_fixture(3),
-        &StepFailureTracker::default(),
+        &ReconcileFailureTracker::default(),
         "ExecutorFailing",
     );
     assert_eq!(fine.reason, "NoneFails");
@@ -952,13 +968,13 @@ fn a_cluster_is_available_without_its_state_machines() {
     let mut world = ready_fixture(3);
     for node in 1..=3 {
         world.pod(node).ready = false;
-        world.pod(node).state_machine = Some(StateMachineView {
+        world.pod(node).state_machine = Some(ObservedStateMachineContainer {
             others_ready: true,
-            ..StateMachineView::default()
+            ..ObservedStateMachineContainer::default()
         });
     }
     assert_eq!(true_conditions(&world), ["Available"]);
-    let message = find(&world, &StepFailureTracker::default(), "Ready").message;
+    let message = find(&world, &ReconcileFailureTracker::default(), "Ready").message;
     assert!(
         message.contains("demo-0 is not ready, as its container state-machine"),
         "{message}"
@@ -1001,16 +1017,16 @@ fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() 
         world.set_spec(&format!(
             "replicas: 3\nreplicator: {{executor: {{stateMachine: {{image: kv, port: 7001, {probes}}}}}}}"
         ));
-        let ready = find(&world, &StepFailureTracker::default(), "Ready").message;
+        let ready = find(&world, &ReconcileFailureTracker::default(), "Ready").message;
         assert!(
             !ready.contains("Probe"),
             "a process that runs needs no advice: {ready}"
         );
         world.pod(1).ready = false;
-        world.pod(1).state_machine = Some(StateMachineView {
+        world.pod(1).state_machine = Some(ObservedStateMachineContainer {
             others_ready: true,
             runs_seconds,
-            ..StateMachineView::default()
+            ..ObservedStateMachineContainer::default()
         });
         let advice = if named.is_empty() {
             String::new()
@@ -1018,7 +1034,7 @@ fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() 
             format!("; {named}{ADVICE}")
         };
         assert_eq!(
-            find(&world, &StepFailureTracker::default(), "Ready").message,
+            find(&world, &ReconcileFailureTracker::default(), "Ready").message,
             format!("pod demo-0 is not ready, as its container state-machine {why}{advice}")
         );
     }
@@ -1085,15 +1101,15 @@ fn diverged_states_are_reported_until_all_members_agree_on_later_results() {
         world.set_spec("replicas: 3\nreplicator: {executor: {stateMachine: {image: 'ledger:1'}}}");
         world.observed.last_status.diverged = reported.cloned();
         world.observed.results = latest;
-        let state = find(&world, &StepFailureTracker::default(), "StateDiverged");
+        let state = find(&world, &ReconcileFailureTracker::default(), "StateDiverged");
         assert_eq!(state.is_true, Some(expected.is_some()), "{}", state.message);
         let part = expected.unwrap_or_default();
         assert!(state.message.contains(part), "{part}: {}", state.message);
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded").reason;
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded").reason;
         assert_eq!(degraded == "StateDiverged", expected.is_some(), "{degraded}");
         world.set_spec("replicas: 3");
         assert_eq!(
-            find(&world, &StepFailureTracker::default(), "StateDiverged").is_true,
+            find(&world, &ReconcileFailureTracker::default(), "StateDiverged").is_true,
             Some(false)
         );
     }
@@ -1107,11 +1123,11 @@ fn state_machines_that_cannot_be_compared_are_not_called_equal() {
         blocker: Some("10.0.0.7:6001: this port requires TLS".into()),
         ..DivergenceCheckReport::default()
     });
-    let state = find(&world, &StepFailureTracker::default(), "StateDiverged");
+    let state = find(&world, &ReconcileFailureTracker::default(), "StateDiverged");
     assert_eq!((state.is_true, state.reason.as_str()), (None, "CannotCompare"));
     assert!(state.message.contains("requires TLS"), "{}", state.message);
     assert_ne!(
-        find(&world, &StepFailureTracker::default(), "Degraded").reason,
+        find(&world, &ReconcileFailureTracker::default(), "Degraded").reason,
         "CannotCompare"
     );
 }
@@ -1134,10 +1150,10 @@ fn a_certificate_that_expires_within_thirty_days_is_reported() {
             expires: Some(in_use),
             ..NodeTlsReport::default()
         });
-        let found = find(&world, &StepFailureTracker::default(), CERTIFICATE_EXPIRING);
+        let found = find(&world, &ReconcileFailureTracker::default(), CERTIFICATE_EXPIRING);
         assert_eq!(found.is_true, Some(!expected.is_empty()), "{found:?}");
         assert!(found.message.contains(expected), "{}", found.message);
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(degraded.is_true, found.is_true);
     }
 }
@@ -1145,8 +1161,9 @@ fn a_certificate_that_expires_within_thirty_days_is_reported() {
 #[test]
 fn access_counts_as_restricted_once_all_nodes_apply_the_rules() {
     let mut world = ready_fixture(3);
-    let reason =
-        |world: &RaftClusterFixture| find(world, &StepFailureTracker::default(), ACCESS_UNRESTRICTED).reason;
+    let reason = |world: &RaftClusterFixture| {
+        find(world, &ReconcileFailureTracker::default(), ACCESS_UNRESTRICTED).reason
+    };
     assert_eq!(reason(&world), "NoRules");
     world.set_spec("access: {anonymous: [read]}");
     assert_eq!(reason(&world), "NoRules", "the pods do not read them yet");
@@ -1159,15 +1176,15 @@ fn access_counts_as_restricted_once_all_nodes_apply_the_rules() {
         });
     }
     for (applied, is, expected) in [
-        (AccessRulesState::NotApplied, Some(false), "Unconfirmed"),
-        (AccessRulesState::Unresponsive, None, "Unconfirmed"),
-        (AccessRulesState::Unreported, None, "RulesApply"),
-        (AccessRulesState::Applied, Some(true), "RulesApply"),
+        (AccessRulesRolloutState::NotApplied, Some(false), "Unconfirmed"),
+        (AccessRulesRolloutState::Unresponsive, None, "Unconfirmed"),
+        (AccessRulesRolloutState::Unreported, None, "RulesApply"),
+        (AccessRulesRolloutState::Applied, Some(true), "RulesApply"),
     ] {
-        world.observed.access = [(1, AccessRulesState::Applied), (2, applied)].into();
+        world.observed.access = [(1, AccessRulesRolloutState::Applied), (2, applied)].into();
         assert_eq!(reason(&world), expected, "{applied:?}");
         assert_eq!(
-            find(&world, &StepFailureTracker::default(), ACCESS_APPLIED).is_true,
+            find(&world, &ReconcileFailureTracker::default(), ACCESS_APPLIED).is_true,
             is
         );
     }
@@ -1186,7 +1203,7 @@ fn a_certificate_that_a_node_cannot_use_is_reported_with_its_secret() {
         world.status(2, |status| {
             status.security_problem = "own/tls.key is not the key\nof the certificate".into();
         });
-        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(
             (degraded.is_true, degraded.reason.as_str()),
             (Some(true), "CertificateUnusable"),
@@ -1206,11 +1223,11 @@ fn failing_retention_of_the_archive_is_reported() {
     let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\narchive: {url: 's3://backups'}");
     let status = r#"{"index": 7, "retention_problem": "access is denied"}"#;
-    world.observed.archive = Some(ArchiveView {
+    world.observed.archive = Some(ObservedArchiveState {
         status: serde_json::from_str(status).unwrap(),
-        ..ArchiveView::default()
+        ..ObservedArchiveState::default()
     });
-    let state = find(&world, &StepFailureTracker::default(), "ArchiveBehind");
+    let state = find(&world, &ReconcileFailureTracker::default(), "ArchiveBehind");
     assert_eq!(
         (state.is_true, &state.reason[..]),
         (Some(true), "RetentionFailing")
@@ -1221,7 +1238,7 @@ fn failing_retention_of_the_archive_is_reported() {
 #[test]
 fn the_reason_for_a_pending_feature_level_is_reported() {
     let pending =
-        |world: &RaftClusterFixture| find(world, &StepFailureTracker::default(), "FeatureLevelPending");
+        |world: &RaftClusterFixture| find(world, &ReconcileFailureTracker::default(), "FeatureLevelPending");
     let mut world = ready_fixture(3);
     for node in 1..=3 {
         world.status(node, |status| {
@@ -1316,7 +1333,7 @@ fn members_that_lack_history_or_drop_it_are_reported() {
             world.retain_from(node, 1);
         }
         change(&mut world);
-        let state = find(&world, &StepFailureTracker::default(), "HistoryIncomplete");
+        let state = find(&world, &ReconcileFailureTracker::default(), "HistoryIncomplete");
         assert!(
             state.is_true == is && state.reason == reason && state.message.contains(part),
             "{state:?}"
@@ -1343,7 +1360,7 @@ fn history_that_does_not_come_back_by_itself_degrades_the_cluster() {
         for (node, state) in (1..).zip(states) {
             world.move_history(node, state);
         }
-        let reason = |kind| find(&world, &StepFailureTracker::default(), kind).reason;
+        let reason = |kind| find(&world, &ReconcileFailureTracker::default(), kind).reason;
         assert_eq!(reason("HistoryIncomplete"), incomplete);
         assert_eq!(reason("Degraded"), degraded);
     }
@@ -1375,7 +1392,7 @@ fn parked_operations_are_reported_with_the_worst_state() {
         world.status(2, |status| {
             status.replicator.as_mut().unwrap().executor.clone_from(&executor);
         });
-        let state = find(&world, &StepFailureTracker::default(), "OperationsParked");
+        let state = find(&world, &ReconcileFailureTracker::default(), "OperationsParked");
         assert_eq!((state.is_true, state.reason.as_str()), (is, reason));
         assert_eq!(
             state.message.contains("parked in demo-1;"),
@@ -1463,7 +1480,7 @@ fn submissions_need_space_on_the_leader_and_on_a_majority() {
     for (name, change, expected) in cases {
         let mut world = RaftClusterFixture::formed(5);
         change(&mut world);
-        let stalled = find(&world, &StepFailureTracker::default(), STALLED);
+        let stalled = find(&world, &ReconcileFailureTracker::default(), STALLED);
         let rejection = stalled
             .message
             .starts_with("submissions are refused")
@@ -1508,7 +1525,7 @@ fn availability_is_that_of_raftctl() {
         let mut world = ready_fixture(3);
         change(&mut world);
         assert_eq!(
-            find(&world, &StepFailureTracker::default(), "Available").reason,
+            find(&world, &ReconcileFailureTracker::default(), "Available").reason,
             reason,
             "{name}"
         );
@@ -1521,7 +1538,7 @@ fn a_full_disk_is_not_blamed_for_a_missing_majority() {
     world.status(2, |status| status.disk_full = true);
     (3..=5).for_each(|node| world.disconnect(node));
     assert_eq!(
-        find(&world, &StepFailureTracker::default(), STALLED).is_true,
+        find(&world, &ReconcileFailureTracker::default(), STALLED).is_true,
         Some(false)
     );
 }
@@ -1550,7 +1567,7 @@ fn a_pod_that_responds_is_not_always_a_live_voter() {
         world.leader().unwrap().progress[1].last_contact_milliseconds = 60_000;
         change(&mut world);
         assert_eq!(
-            find(&world, &StepFailureTracker::default(), "QuorumAtRisk").is_true,
+            find(&world, &ReconcileFailureTracker::default(), "QuorumAtRisk").is_true,
             Some(expected),
             "{name}"
         );
@@ -1573,17 +1590,17 @@ fn copies_of_what_the_leader_has_parked_are_not_named() {
             });
         });
     }
-    let message = find(&world, &StepFailureTracker::default(), "OperationsParked").message;
+    let message = find(&world, &ReconcileFailureTracker::default(), "OperationsParked").message;
     assert!(message.contains("parked in demo-0;"), "{message}");
 }
 
 /// The condition of a cluster whose restore has sent this report.
-fn restored(spec: &str, report: serde_json::Value) -> ConditionState {
+fn restored(spec: &str, report: serde_json::Value) -> StatusConditionValue {
     let mut world = ready_fixture(3);
     world.set_spec(spec);
     let report = serde_json::from_value(report).unwrap();
     world.observed.record.restore = Some(crate::resources::record::BootstrapRestoreState::Done(report));
-    find(&world, &StepFailureTracker::default(), "Restored")
+    find(&world, &ReconcileFailureTracker::default(), "Restored")
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use super::{ClusterStatusContext, degraded_by};
 use crate::ca::UnixSeconds;
 use crate::ca::certificate::DAY;
-use crate::controller::observe::access::AccessRulesState;
-use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, ConditionState};
+use crate::controller::observe::access::AccessRulesRolloutState;
+use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, StatusConditionValue};
 
 use crate::crd::access::PermissionSpec;
 use crate::resources::access::anonymous;
@@ -16,7 +16,7 @@ const WARNED_BEFORE: UnixSeconds = 30 * DAY;
 
 impl ClusterStatusContext<'_> {
     /// Reports a certificate that a node cannot use. The node's own message names the file, and the certificate that it uses instead.
-    pub(super) fn unusable_certificate(&self) -> Option<ConditionState> {
+    pub(super) fn unusable_certificate(&self) -> Option<StatusConditionValue> {
         let mut problems = self
             .observed
             .responding()
@@ -33,7 +33,7 @@ impl ClusterStatusContext<'_> {
         Some(degraded_by("CertificateUnusable", message))
     }
 
-    pub(super) fn certificate_expiring(&self) -> ConditionState {
+    pub(super) fn certificate_expiring(&self) -> StatusConditionValue {
         let until = self.now.as_second().saturating_add(WARNED_BEFORE);
         let expires_soon = |expires: Option<UnixSeconds>| expires.is_some_and(|expires| expires <= until);
         let own = self.observed.certificates.as_ref();
@@ -49,7 +49,7 @@ impl ClusterStatusContext<'_> {
             let pod = pods.find(|pod| pod.tls.as_ref().is_some_and(|tls| expires_soon(tls.expires)));
             let Some(pod) = pod else {
                 let message = "no certificate of the operator expires within 30 days";
-                return ConditionState::new(CERTIFICATE_EXPIRING, false, "NoneExpires", message);
+                return StatusConditionValue::new(CERTIFICATE_EXPIRING, false, "NoneExpires", message);
             };
             format!(
                 "the certificate in use by pod {0} expires within 30 days: run kubectl logs {0} --container node to see why \
@@ -57,12 +57,12 @@ impl ClusterStatusContext<'_> {
                 pod.name
             )
         };
-        ConditionState::new(CERTIFICATE_EXPIRING, true, "ExpiresSoon", message)
+        StatusConditionValue::new(CERTIFICATE_EXPIRING, true, "ExpiresSoon", message)
     }
 
-    pub(super) fn access_unrestricted(&self) -> ConditionState {
+    pub(super) fn access_unrestricted(&self) -> StatusConditionValue {
         let unrestricted =
-            |is, reason, message: String| ConditionState::new(ACCESS_UNRESTRICTED, is, reason, message);
+            |is, reason, message: String| StatusConditionValue::new(ACCESS_UNRESTRICTED, is, reason, message);
         let set = self.observed.stateful_set.as_ref();
         if !set.is_some_and(|set| set.has_certificates)
             || anonymous(self.desired.cluster).contains(&PermissionSpec::Admin)
@@ -84,7 +84,7 @@ impl ClusterStatusContext<'_> {
             None if self.access_applied().is_true != Some(true) => unrestricted(
                 false,
                 // Released images never confirm which rules they apply. They keep the reason `RulesApply`, because scripts wait for it.
-                if self.observed.access.values().min() == Some(&AccessRulesState::Unreported) {
+                if self.observed.access.values().min() == Some(&AccessRulesRolloutState::Unreported) {
                     "RulesApply"
                 } else {
                     "Unconfirmed"
