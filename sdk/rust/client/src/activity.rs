@@ -48,7 +48,7 @@ impl ConnectionActivity {
         self.written_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// The bytes of all [`UploadGuard`]s that may be on their way. They are few if the server was dead before it could widen its window.
+    /// The bytes of all [`InFlightRequestBytesGuard`]s that may be on their way. They are few if the server was dead before it could widen its window.
     pub(crate) fn bytes_in_transit(&self) -> usize {
         self.outstanding_bytes
             .load(Relaxed)
@@ -64,12 +64,12 @@ impl ConnectionActivity {
 /// Bytes of requests that may still be on their way to the server, until this is dropped.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct UploadGuard {
+pub(crate) struct InFlightRequestBytesGuard {
     activity: Arc<ConnectionActivity>,
     bytes: usize,
 }
 
-impl UploadGuard {
+impl InFlightRequestBytesGuard {
     pub(crate) fn new(activity: Arc<ConnectionActivity>, bytes: usize) -> Self {
         if activity.outstanding_bytes.fetch_add(bytes, Relaxed) == 0 {
             activity.written_bytes.store(0, Relaxed);
@@ -78,7 +78,7 @@ impl UploadGuard {
     }
 }
 
-impl Drop for UploadGuard {
+impl Drop for InFlightRequestBytesGuard {
     fn drop(&mut self) {
         self.activity.outstanding_bytes.fetch_sub(self.bytes, Relaxed);
     }
@@ -100,12 +100,12 @@ impl Drop for ActiveCallGuard {
 }
 
 /// A call until its response begins.
-pub(crate) struct CountedCall {
+pub(crate) struct ActivityTrackedResponseFuture {
     response: ResponseFuture,
     call: Option<ActiveCallGuard>,
 }
 
-impl CountedCall {
+impl ActivityTrackedResponseFuture {
     pub(crate) fn new(activity: Arc<ConnectionActivity>, response: ResponseFuture) -> Self {
         activity.calls.fetch_add(1, Relaxed);
         let has_ended = false;
@@ -116,24 +116,24 @@ impl CountedCall {
     }
 }
 
-impl Future for CountedCall {
-    type Output = Result<Response<CountedBody>, Error>;
+impl Future for ActivityTrackedResponseFuture {
+    type Output = Result<Response<ActivityTrackedResponseBody>, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(Pin::new(&mut self.response).poll(context))?;
         let mut call = self.call.take().expect("a future is not polled after its end");
         call.has_ended = response.body().is_end_stream();
-        Poll::Ready(Ok(response.map(|body| CountedBody { body, call })))
+        Poll::Ready(Ok(response.map(|body| ActivityTrackedResponseBody { body, call })))
     }
 }
 
 /// The body of a response. Its call counts as in progress until this is dropped.
-pub(crate) struct CountedBody {
+pub(crate) struct ActivityTrackedResponseBody {
     body: Body,
     call: ActiveCallGuard,
 }
 
-impl http_body::Body for CountedBody {
+impl http_body::Body for ActivityTrackedResponseBody {
     type Data = Bytes;
     type Error = Status;
 

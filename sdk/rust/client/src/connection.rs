@@ -16,8 +16,11 @@ use tonic::{body::Body, transport::Channel};
 use tower::Service;
 
 use crate::{
-    activity::{ConnectionActivity, CountedBody, CountedCall, UploadGuard},
-    loads::LoadBatcher,
+    activity::{
+        ActivityTrackedResponseBody, ActivityTrackedResponseFuture, ConnectionActivity,
+        InFlightRequestBytesGuard,
+    },
+    loads::SubjectReadBatcher,
     security::CallCredentials,
 };
 
@@ -28,7 +31,7 @@ pub(crate) struct GrpcConnection {
     activity: Arc<ConnectionActivity>,
     identity: CallCredentials,
     sends_token: bool,
-    loads: Arc<LoadBatcher>,
+    loads: Arc<SubjectReadBatcher>,
 }
 
 impl GrpcConnection {
@@ -43,7 +46,7 @@ impl GrpcConnection {
             activity,
             identity,
             sends_token: true,
-            loads: LoadBatcher::new(),
+            loads: SubjectReadBatcher::new(),
         }
     }
 
@@ -57,13 +60,13 @@ impl GrpcConnection {
         &self.identity
     }
 
-    pub(crate) fn loads(&self) -> &LoadBatcher {
+    pub(crate) fn loads(&self) -> &SubjectReadBatcher {
         &self.loads
     }
 
     /// Announces the size of requests. Keep the result until their responses arrive, so that a slow link gets time for them.
-    pub(crate) fn upload(&self, bytes: usize) -> UploadGuard {
-        UploadGuard::new(Arc::clone(&self.activity), bytes)
+    pub(crate) fn upload(&self, bytes: usize) -> InFlightRequestBytesGuard {
+        InFlightRequestBytesGuard::new(Arc::clone(&self.activity), bytes)
     }
 
     /// The same connection with a newer token; `None` if the certificates are others, or if it takes no further calls.
@@ -78,9 +81,9 @@ impl GrpcConnection {
 }
 
 impl Service<Request<Body>> for GrpcConnection {
-    type Response = Response<CountedBody>;
+    type Response = Response<ActivityTrackedResponseBody>;
     type Error = tonic::transport::Error;
-    type Future = CountedCall;
+    type Future = ActivityTrackedResponseFuture;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.channel.poll_ready(context)
@@ -95,7 +98,7 @@ impl Service<Request<Body>> for GrpcConnection {
         if let Some(context) = TraceContext::current() {
             context.add_to(request.headers_mut());
         }
-        CountedCall::new(Arc::clone(&self.activity), self.channel.call(request))
+        ActivityTrackedResponseFuture::new(Arc::clone(&self.activity), self.channel.call(request))
     }
 }
 

@@ -4,7 +4,7 @@ use raftlog_proto::v1::{self, erasures_client::ErasuresClient};
 use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Response, Status};
 
-use crate::client::{CallWriteScope, Client, ClientCallSpec};
+use crate::client::{Client, ClientCallSpec, RpcMutationTarget};
 use crate::connection::GrpcConnection;
 use crate::error::Error;
 
@@ -13,7 +13,7 @@ impl Client {
     pub async fn erase(&self, message: v1::EraseRequest) -> Result<v1::EraseResponse, Error> {
         self.call_erasures(
             "erase",
-            CallWriteScope::Erasure,
+            RpcMutationTarget::Erasure,
             message,
             |mut service, request| async move { service.erase(request).await },
         )
@@ -24,7 +24,7 @@ impl Client {
     pub async fn get_erasure(&self, message: v1::GetErasureRequest) -> Result<v1::GetErasureResponse, Error> {
         self.call_erasures(
             "check the erasure",
-            CallWriteScope::Nothing,
+            RpcMutationTarget::Nothing,
             message,
             |mut service, request| async move { service.get_erasure(request).await },
         )
@@ -34,7 +34,7 @@ impl Client {
     async fn call_erasures<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         action: &'static str,
-        writes: CallWriteScope,
+        writes: RpcMutationTarget,
         message: M,
         method: impl Fn(ErasuresClient<GrpcConnection>, Request<M>) -> F,
     ) -> Result<T, Error> {

@@ -6,7 +6,7 @@ use raftlog_proto::v1::{
 };
 
 use crate::{
-    client::{CallWriteScope, Client, ClientCallSpec},
+    client::{Client, ClientCallSpec, RpcMutationTarget},
     error::Error,
 };
 
@@ -18,7 +18,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "list parked operations",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let listing = self.call_cluster(call, request, |mut cluster, request| async move {
@@ -43,7 +43,7 @@ impl Client {
                 Some(Command::Resume(_)) | None => "resume execution",
             },
             timeout: self.options().timeout,
-            writes: CallWriteScope::Execution,
+            writes: RpcMutationTarget::Execution,
             repeatable: false,
         };
         let controlling = self.call_cluster(call, request, |mut cluster, request| async move {

@@ -6,14 +6,14 @@ use crate::{endpoint::Endpoint, error::Error, selection::Selection};
 
 /// The responses since a reader's last progress. A replicator that gives none may be restarting, so it may hold the operations.
 #[derive(Debug, Default)]
-pub(crate) struct RetainingReplicaSearch {
+pub(crate) struct ReplicaWithHistorySearch {
     /// The lowest index at which the history of a replicator begins; `None` until one has dropped the operations.
     first_index: Option<u64>,
     queried: BTreeSet<Endpoint>,
     ruled_out: BTreeSet<Endpoint>,
 }
 
-impl RetainingReplicaSearch {
+impl ReplicaWithHistorySearch {
     /// Records a failed attempt. With `first_index`, the replicator has dropped the operations.
     pub(crate) fn failed(&mut self, replicator: &Endpoint, first_index: Option<u64>) {
         self.queried.insert(replicator.clone());

@@ -13,16 +13,16 @@ pub(crate) const SLOW_LOAD: Duration = Duration::from_millis(500);
 
 /// A client learns the leader from its appends, and shares it with its readers.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderPreference(Mutex<LeaderPreferenceState>);
+pub(crate) struct ReadRoutingLeaderHint(Mutex<ReadRoutingHintState>);
 
 #[derive(Debug, Default)]
-struct LeaderPreferenceState {
+struct ReadRoutingHintState {
     /// This leader has responded to the latest append itself, so it is reachable.
     leader: Option<Endpoint>,
     busy_until: Option<Instant>,
 }
 
-impl LeaderPreference {
+impl ReadRoutingLeaderHint {
     /// Takes the leader that the node at `target` has reported.
     pub(crate) fn observe(&self, target: &Endpoint, leader: &str, now: Instant) {
         let mut state = self.lock();
@@ -46,7 +46,7 @@ impl LeaderPreference {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, LeaderPreferenceState> {
+    fn lock(&self) -> MutexGuard<'_, ReadRoutingHintState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -60,7 +60,7 @@ mod tests {
         let now = Instant::now();
         let endpoints = Endpoint::parse_list("a:1,b:1").unwrap();
         let leader = &endpoints[1];
-        let preference = LeaderPreference::default();
+        let preference = ReadRoutingLeaderHint::default();
         preference.observe(&endpoints[0], "b:1", now);
         assert_eq!(preference.among(&endpoints), None);
         preference.observe(leader, "b:1", now);

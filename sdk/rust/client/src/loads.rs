@@ -34,14 +34,14 @@ const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The result of a load's attempt with `ReadMany`.
 #[derive(Clone, Debug)]
-pub(crate) enum BatchedLoadOutcome {
+pub(crate) enum BatchedSubjectReadOutcome {
     Complete(ReadResponse),
     /// The load has to use `Read`.
     NeedsStream,
     Failed(Status),
 }
 
-impl From<ReadOutcome> for BatchedLoadOutcome {
+impl From<ReadOutcome> for BatchedSubjectReadOutcome {
     fn from(outcome: ReadOutcome) -> Self {
         match (Code::from_i32(outcome.code), outcome.response) {
             (Code::Ok, Some(response)) if !outcome.needs_stream => Self::Complete(response),
@@ -53,13 +53,13 @@ impl From<ReadOutcome> for BatchedLoadOutcome {
 
 /// Combines the loads of one connection.
 #[derive(Debug)]
-pub(crate) struct LoadBatcher {
+pub(crate) struct SubjectReadBatcher {
     slots: Semaphore,
-    state: Mutex<LoadBatcherState>,
+    state: Mutex<SubjectReadBatcherState>,
 }
 
 #[derive(Debug, Default)]
-struct LoadBatcherState {
+struct SubjectReadBatcherState {
     /// The queue of the latest batch. Its task owns the other end, so no load waits for a task whose runtime has ended.
     queue: Option<mpsc::Sender<QueuedLoad>>,
     queued_bytes: usize,
@@ -71,10 +71,10 @@ struct LoadBatcherState {
 #[derive(Debug)]
 struct QueuedLoad {
     read: ReadRequest,
-    caller: oneshot::Sender<BatchedLoadOutcome>,
+    caller: oneshot::Sender<BatchedSubjectReadOutcome>,
 }
 
-impl LoadBatcher {
+impl SubjectReadBatcher {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             slots: Semaphore::new(CALLS_MAX),
@@ -83,13 +83,17 @@ impl LoadBatcher {
     }
 
     /// Has no time limit. Dropping the future affects no other load.
-    pub(crate) async fn load(&self, connection: &GrpcConnection, read: ReadRequest) -> BatchedLoadOutcome {
+    pub(crate) async fn load(
+        &self,
+        connection: &GrpcConnection,
+        read: ReadRequest,
+    ) -> BatchedSubjectReadOutcome {
         let subjects = read.subjects.iter();
         let bytes: usize = subjects
             .map(|subject| subject.len() + SUBJECT_OVERHEAD_BYTES)
             .sum();
         if bytes > BATCH_SUBJECT_BYTES_MAX || self.is_unsupported(Instant::now()) {
-            return BatchedLoadOutcome::NeedsStream;
+            return BatchedSubjectReadOutcome::NeedsStream;
         }
         let outcome = if let Ok(_slot) = self.slots.try_acquire() {
             self.call(connection, vec![read]).await.pop()
@@ -98,7 +102,7 @@ impl LoadBatcher {
             self.enqueue(connection, QueuedLoad { read, caller }, bytes);
             outcome.await.ok()
         };
-        outcome.unwrap_or(BatchedLoadOutcome::NeedsStream)
+        outcome.unwrap_or(BatchedSubjectReadOutcome::NeedsStream)
     }
 
     fn is_unsupported(&self, now: Instant) -> bool {
@@ -127,7 +131,11 @@ impl LoadBatcher {
     }
 
     /// Returns an outcome for each read.
-    async fn call(&self, connection: &GrpcConnection, reads: Vec<ReadRequest>) -> Vec<BatchedLoadOutcome> {
+    async fn call(
+        &self,
+        connection: &GrpcConnection,
+        reads: Vec<ReadRequest>,
+    ) -> Vec<BatchedSubjectReadOutcome> {
         let count = reads.len();
         let began = Instant::now();
         let mut client =
@@ -140,16 +148,16 @@ impl LoadBatcher {
                 .map(Into::into)
                 .collect(),
             Err(status) if would_fail_read_too(&status, began.elapsed()) => {
-                vec![BatchedLoadOutcome::Failed(status); count]
+                vec![BatchedSubjectReadOutcome::Failed(status); count]
             }
             _ => {
                 self.lock().unsupported_until = Some(Instant::now() + RETRY_INTERVAL);
-                vec![BatchedLoadOutcome::NeedsStream; count]
+                vec![BatchedSubjectReadOutcome::NeedsStream; count]
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, LoadBatcherState> {
+    fn lock(&self) -> MutexGuard<'_, SubjectReadBatcherState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -25,14 +25,14 @@ use crate::{
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
-    holder_search::RetainingReplicaSearch,
-    leader_preference::{LeaderPreference, SLOW_LOAD},
-    loads::BatchedLoadOutcome,
+    holder_search::ReplicaWithHistorySearch,
+    leader_preference::{ReadRoutingLeaderHint, SLOW_LOAD},
+    loads::BatchedSubjectReadOutcome,
     options::Options,
     resume_token,
-    retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome},
+    retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
     security::{CallCredentials, CredentialProvider},
-    selection::{History, Selection, SelectionLimit},
+    selection::{History, ReadResultLimit, Selection},
     subjects::{SubjectPage, SubjectQuery},
     targets::EndpointSelector,
     traced,
@@ -67,7 +67,7 @@ struct SharedLogReaderState {
     options: Options,
     targets: Mutex<EndpointSelector>,
     channels: Arc<ConnectionPool>,
-    load_target: Arc<LeaderPreference>,
+    load_target: Arc<ReadRoutingLeaderHint>,
 }
 
 /// Committed operations.
@@ -117,7 +117,7 @@ impl OperationLog {
         endpoints: Vec<Endpoint>,
         options: Options,
         channels: Arc<ConnectionPool>,
-        load_target: Arc<LeaderPreference>,
+        load_target: Arc<ReadRoutingLeaderHint>,
     ) -> Self {
         // Any replicator serves the log, so there is no leader to follow.
         let follow_leader = false;
@@ -308,7 +308,7 @@ impl OperationLog {
     fn start(&self, mut selection: Selection, mode: LogReadMode) -> Watch {
         let shared = Arc::clone(&self.shared);
         let endpoints = shared.targets().count();
-        let attempts = CallRetryState::new(shared.options.backoff, endpoints, CallKind::READ);
+        let attempts = CallRetryState::new(shared.options.backoff, endpoints, CallRetryProperties::READ);
         let source = None;
         let failing_since = None;
         let resume_token = selection.resume_token.take();
@@ -328,7 +328,7 @@ impl OperationLog {
             identity: CallCredentials::default(),
             attempts,
             failing_since,
-            holders: RetainingReplicaSearch::default(),
+            holders: ReplicaWithHistorySearch::default(),
             explained: None,
             ended: false,
         }
@@ -486,7 +486,7 @@ pub struct Watch {
     next_index: Option<u64>,
     /// From the last message, if it contained a token.
     resume_token: Option<String>,
-    source: Option<OpenLogStream>,
+    source: Option<ActiveReadStream>,
     /// The identity that the last attempt used.
     identity: CallCredentials,
     attempts: CallRetryState,
@@ -494,13 +494,13 @@ pub struct Watch {
     failing_since: Option<Instant>,
     /// The latest replicator that explained a failure since the last progress, with its explanation. It says more than a timeout.
     explained: Option<(Endpoint, String)>,
-    holders: RetainingReplicaSearch,
+    holders: ReplicaWithHistorySearch,
     ended: bool,
 }
 
 /// An open stream.
 #[derive(Debug)]
-struct OpenLogStream {
+struct ActiveReadStream {
     endpoint: Endpoint,
     source: LogResponseStream,
     /// Whether the request contained a resume token.
@@ -522,7 +522,7 @@ enum LogResponseStream {
     Loaded(Option<ReadResponse>),
 }
 
-impl OpenLogStream {
+impl ActiveReadStream {
     /// The next message with its `searched_through`. Fails with `UNIMPLEMENTED` if the replicator has ignored a part of the request.
     async fn message(&mut self) -> Result<Option<LogStreamMessage>, Status> {
         let message = match &mut self.source {
@@ -700,7 +700,7 @@ impl Watch {
 
     /// Handles a replicator of an earlier version that ignored the resume token and started at index 1. The watch continues by index
     /// if it knows the next index.
-    async fn token_ignored(&mut self, connection: &OpenLogStream) -> Result<(), Error> {
+    async fn token_ignored(&mut self, connection: &ActiveReadStream) -> Result<(), Error> {
         if self.next_index.is_some() {
             self.resume_token = None;
             return Ok(());
@@ -712,7 +712,7 @@ impl Watch {
     /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
     async fn message(
         &mut self,
-        source: &mut OpenLogStream,
+        source: &mut ActiveReadStream,
         wants_progress: bool,
     ) -> Result<Option<LogStreamMessage>, Status> {
         while !self.is_finite() {
@@ -751,14 +751,14 @@ impl Watch {
 
     fn progressed(&mut self) {
         self.failing_since = None;
-        self.holders = RetainingReplicaSearch::default();
+        self.holders = ReplicaWithHistorySearch::default();
         self.explained = None;
         self.attempts.progressed();
     }
 
     /// Handles a broken stream. If it lasted for some time, it counts as progress, even if there was nothing to send. So does the end of
     /// a watch at a replicator that has lost contact with the cluster, which may last long.
-    async fn broken(&mut self, connection: &OpenLogStream, status: &Status) -> Result<(), Error> {
+    async fn broken(&mut self, connection: &ActiveReadStream, status: &Status) -> Result<(), Error> {
         let is_live = !self.is_finite() && reason_of(status) == reason::NO_LEADER;
         let has_lasted = connection.since.elapsed() >= self.shared.options.timeout;
         if is_live || has_lasted || self.may_be_idle(connection.since, status) {
@@ -835,13 +835,13 @@ impl Watch {
         }
         match opened {
             Ok(source) => {
-                self.source = Some(OpenLogStream {
+                self.source = Some(ActiveReadStream {
                     endpoint: target,
                     source,
                     has_token: matches!(self.mode, LogReadMode::Watch { .. }) && self.resume_token.is_some(),
                     since: Instant::now(),
                     is_unconfirmed: self.selection.is_selective(),
-                    has_limit: matches!(self.selection.count, SelectionLimit::First(_)),
+                    has_limit: matches!(self.selection.count, ReadResultLimit::First(_)),
                     since_index: (self.selection.since_micros > 0).then_some(0),
                 });
                 Ok(())
@@ -862,11 +862,11 @@ impl Watch {
                 self.shared.load_target.mark_busy(target, Instant::now());
             }
             match outcome {
-                BatchedLoadOutcome::Complete(response) => {
+                BatchedSubjectReadOutcome::Complete(response) => {
                     return Ok(LogResponseStream::Loaded(Some(response)));
                 }
-                BatchedLoadOutcome::Failed(status) => return Err(status),
-                BatchedLoadOutcome::NeedsStream => {}
+                BatchedSubjectReadOutcome::Failed(status) => return Err(status),
+                BatchedSubjectReadOutcome::NeedsStream => {}
             }
         }
         // Boxed, so that loads do not pay for its size.
@@ -877,9 +877,9 @@ impl Watch {
     fn read_request(&self) -> ReadRequest {
         let selection = &self.selection;
         let (limit, last) = match selection.count {
-            SelectionLimit::All => (0, 0),
-            SelectionLimit::First(limit) => (limit, 0),
-            SelectionLimit::Last(last) => (0, last),
+            ReadResultLimit::All => (0, 0),
+            ReadResultLimit::First(limit) => (limit, 0),
+            ReadResultLimit::Last(last) => (0, last),
         };
         ReadRequest {
             from_index: self.next_index.unwrap_or_default(),
@@ -961,7 +961,7 @@ impl Watch {
     fn searched(&mut self, through: Option<u64>) {
         self.searched_through = self.searched_through.max(through);
         // The last operations of a range can precede what was searched.
-        let skips = self.selection.has_filter() && !matches!(self.selection.count, SelectionLimit::Last(_));
+        let skips = self.selection.has_filter() && !matches!(self.selection.count, ReadResultLimit::Last(_));
         if let Some(through) = through.filter(|_| skips) {
             self.continue_at(through.saturating_add(1));
         }

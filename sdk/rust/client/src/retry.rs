@@ -67,14 +67,14 @@ pub(crate) enum FailedCallOutcome {
 
 /// The properties of a call that decide how its failed attempts are treated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CallKind {
+pub(crate) struct CallRetryProperties {
     /// The call changes the cluster, so the caller has to learn whether a failed attempt may have taken effect.
     pub(crate) appends: bool,
     /// An attempt with an unknown outcome may be retried, because it has a session or appends nothing.
     pub(crate) repeatable: bool,
 }
 
-impl CallKind {
+impl CallRetryProperties {
     pub(crate) const READ: Self = Self {
         appends: false,
         repeatable: true,
@@ -90,7 +90,7 @@ impl CallKind {
 pub(crate) struct CallRetryState {
     backoff: Backoff,
     endpoints: u32,
-    kind: CallKind,
+    kind: CallRetryProperties,
     maybe_appended: bool,
     /// Attempts that did not reach a node.
     unreached: u32,
@@ -101,7 +101,7 @@ pub(crate) struct CallRetryState {
 
 impl CallRetryState {
     /// Starts a call that can use any of `endpoints`.
-    pub(crate) fn new(backoff: Backoff, endpoints: usize, kind: CallKind) -> Self {
+    pub(crate) fn new(backoff: Backoff, endpoints: usize, kind: CallRetryProperties) -> Self {
         let endpoints = u32::try_from(endpoints).unwrap_or(u32::MAX).max(1);
         Self {
             backoff,
@@ -273,7 +273,7 @@ mod tests {
             let mut attempts = CallRetryState::new(
                 Backoff::default(),
                 5,
-                CallKind {
+                CallRetryProperties {
                     appends: true,
                     repeatable,
                 },
@@ -299,7 +299,8 @@ mod tests {
                 Some(FailedCallOutcome::Unknown),
             ),
         ] {
-            let mut attempts = CallRetryState::new(Backoff::default(), 2, CallKind::APPEND_IN_SESSION);
+            let mut attempts =
+                CallRetryState::new(Backoff::default(), 2, CallRetryProperties::APPEND_IN_SESSION);
             let verdict = outcome_after(&mut attempts, &failures);
             assert_eq!(verdict, expected, "{failures:?}");
         }
@@ -312,14 +313,15 @@ mod tests {
             (CallAttemptFailure::NotConnected, FailedCallOutcome::TimedOut),
             (LOST, FailedCallOutcome::Unknown),
         ] {
-            let mut attempts = CallRetryState::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
+            let mut attempts =
+                CallRetryState::new(Backoff::default(), 1, CallRetryProperties::APPEND_IN_SESSION);
             assert_eq!(
                 attempts.failed(failure, Duration::ZERO, 0.5),
                 CallRetryDecision::Stop(expected),
                 "{failure:?}"
             );
         }
-        let mut attempts = CallRetryState::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
+        let mut attempts = CallRetryState::new(Backoff::default(), 1, CallRetryProperties::APPEND_IN_SESSION);
         assert_eq!(attempts.timed_out(), FailedCallOutcome::TimedOut);
         attempts.failed(LOST, LONG, 0.5);
         assert_eq!(attempts.timed_out(), FailedCallOutcome::Unknown);
@@ -332,7 +334,7 @@ mod tests {
         let mut attempts = CallRetryState::new(
             Backoff::default(),
             3,
-            CallKind {
+            CallRetryProperties {
                 appends: true,
                 repeatable: false,
             },
@@ -348,7 +350,7 @@ mod tests {
 
     #[test]
     fn outcome_of_a_call_that_appends_nothing_is_never_unknown() {
-        let mut attempts = CallRetryState::new(Backoff::default(), 1, CallKind::READ);
+        let mut attempts = CallRetryState::new(Backoff::default(), 1, CallRetryProperties::READ);
         attempts.failed(LOST, LONG, 0.5);
         assert_eq!(attempts.timed_out(), FailedCallOutcome::TimedOut);
         assert_eq!(

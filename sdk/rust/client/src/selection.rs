@@ -18,13 +18,13 @@ pub struct Selection {
     /// 0 without a time, and once a replicator has found its index.
     pub(crate) since_micros: u64,
     pub(crate) to_index: u64,
-    pub(crate) count: SelectionLimit,
+    pub(crate) count: ReadResultLimit,
     pub(crate) allow_stale: bool,
 }
 
 /// The number of matching operations that are selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum SelectionLimit {
+pub(crate) enum ReadResultLimit {
     #[default]
     All,
     First(u64),
@@ -80,13 +80,13 @@ impl Selection {
 
     /// For reads: only the first `count` matches. Replaces [`Selection::last`].
     pub fn limit(mut self, count: u64) -> Self {
-        self.count = SelectionLimit::First(count);
+        self.count = ReadResultLimit::First(count);
         self
     }
 
     /// For reads: only the last `count` matches, in ascending order. Replaces [`Selection::limit`].
     pub fn last(mut self, count: u64) -> Self {
-        self.count = SelectionLimit::Last(count);
+        self.count = ReadResultLimit::Last(count);
         self
     }
 
@@ -109,16 +109,16 @@ impl Selection {
 
     /// Whether it has anything that replicators of version 0.1.0 ignore.
     pub(crate) fn is_selective(&self) -> bool {
-        self.has_filter() || self.count != SelectionLimit::All
+        self.has_filter() || self.count != ReadResultLimit::All
     }
 
     /// Whether it has anything that only a `ReadRequest` can express.
     pub(crate) fn has_end(&self) -> bool {
-        self.to_index != 0 || self.count != SelectionLimit::All
+        self.to_index != 0 || self.count != ReadResultLimit::All
     }
 }
 
-impl SelectionLimit {
+impl ReadResultLimit {
     /// The count that remains after this many operations have arrived. Once the first of the last operations is known, the others follow
     /// it.
     pub(crate) fn after(self, received: usize) -> Self {

@@ -68,7 +68,7 @@ impl Sequences {
 
 /// The fields that identify an attempt in a session. The default stands for no session.
 #[derive(Debug, Default)]
-pub(crate) struct AttemptSessionFields {
+pub(crate) struct SessionDeduplicationFields {
     pub(crate) client_id: String,
     pub(crate) sequence: u64,
     pub(crate) acknowledged_through: u64,

@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 use tonic::Request;
 
 use crate::{
-    client::{CallWriteScope, Client, ClientCallSpec, Committed, Receipt, WaitFor, check_client_id},
+    client::{Client, ClientCallSpec, Committed, Receipt, RpcMutationTarget, WaitFor, check_client_id},
     connection::operations,
     error::Error,
-    sequences::{AttemptSessionFields, Sequences},
+    sequences::{Sequences, SessionDeduplicationFields},
     stream::{self, OperationReceiver, OperationSender},
 };
 
@@ -37,7 +37,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "open a session",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let response = self
@@ -158,8 +158,8 @@ pub(crate) struct SessionSequenceGuard<'a> {
 }
 
 impl SessionSequenceGuard<'_> {
-    pub(crate) fn stamp(&self) -> AttemptSessionFields {
-        AttemptSessionFields {
+    pub(crate) fn stamp(&self) -> SessionDeduplicationFields {
+        SessionDeduplicationFields {
             client_id: self.session.client_id.clone(),
             sequence: self.sequence,
             acknowledged_through: self.session.sequences().acknowledged_through(),

@@ -17,12 +17,12 @@ use tonic::{Status, Streaming};
 
 use crate::{
     cause::Cause,
-    client::{CallWriteScope, Client, ClientCallSpec, FailedCallAttempt, check_operation},
+    client::{Client, ClientCallSpec, FailedCallAttempt, RpcMutationTarget, check_operation},
     connection::operations,
     endpoint::Endpoint,
     error::{Class, Error},
     in_flight::{Answered, InFlightOperations, UnexpectedResponseError},
-    retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState},
+    retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState},
     sequences::SEQUENCES_MAX,
 };
 
@@ -94,7 +94,7 @@ pub(crate) fn open(
     let attempts = CallRetryState::new(
         client.options().backoff,
         client.endpoints().len(),
-        CallKind::APPEND_IN_SESSION,
+        CallRetryProperties::APPEND_IN_SESSION,
     );
     let not_compared = Arc::default();
     let driver = SubmitStreamDriver {
@@ -133,7 +133,7 @@ struct SubmitStreamDriver {
 }
 
 /// The reason why a connection ended.
-enum ConnectionEnd {
+enum SubmitStreamDisconnectReason {
     /// All operations have a response, or the caller dropped the receiver.
     Done,
     /// The outstanding operations have to be sent again.
@@ -147,7 +147,7 @@ impl SubmitStreamDriver {
                 return;
             }
             let target = self.client.target();
-            let ConnectionEnd::Broken(failed) = self.run_connection(&target).await else {
+            let SubmitStreamDisconnectReason::Broken(failed) = self.run_connection(&target).await else {
                 return;
             };
             self.in_flight.connection_lost();
@@ -175,7 +175,7 @@ impl SubmitStreamDriver {
         ClientCallSpec {
             action: "submit the unanswered operations",
             timeout,
-            writes: CallWriteScope::Log,
+            writes: RpcMutationTarget::Log,
             repeatable: true,
         }
     }
@@ -211,10 +211,10 @@ impl SubmitStreamDriver {
     }
 
     /// Connects, then sends operations and receives responses until the connection ends.
-    async fn run_connection(&mut self, target: &Endpoint) -> ConnectionEnd {
+    async fn run_connection(&mut self, target: &Endpoint) -> SubmitStreamDisconnectReason {
         let channel = match self.client.connect(target, self.remaining()).await {
             Ok(channel) => channel,
-            Err(failed) => return ConnectionEnd::Broken(failed),
+            Err(failed) => return SubmitStreamDisconnectReason::Broken(failed),
         };
         let identity = channel.identity().clone();
         let failed = |client: &Client, status: &Status| client.attempt_failed_as(&identity, target, status);
@@ -229,8 +229,8 @@ impl SubmitStreamDriver {
         let opening = client.submit_stream(ReceiverStream::new(queue));
         let mut responses = match tokio::time::timeout(self.remaining(), opening).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return ConnectionEnd::Broken(failed(&self.client, &status)),
-            Err(_) => return ConnectionEnd::Broken(FailedCallAttempt::timed_out()),
+            Ok(Err(status)) => return SubmitStreamDisconnectReason::Broken(failed(&self.client, &status)),
+            Err(_) => return SubmitStreamDisconnectReason::Broken(FailedCallAttempt::timed_out()),
         };
         loop {
             self.take_waiting();
@@ -250,23 +250,27 @@ impl SubmitStreamDriver {
                 SubmitStreamEvent::Response(Ok(Some(response))) => {
                     match self.on_response(response, target).await {
                         Ok(true) => {}
-                        Ok(false) => return ConnectionEnd::Done,
-                        Err(error) => return ConnectionEnd::Broken(protocol_error(error.to_string())),
+                        Ok(false) => return SubmitStreamDisconnectReason::Done,
+                        Err(error) => {
+                            return SubmitStreamDisconnectReason::Broken(protocol_error(error.to_string()));
+                        }
                     }
                 }
                 SubmitStreamEvent::Response(Ok(None)) if self.in_flight.is_empty() && !self.input_open => {
-                    return ConnectionEnd::Done;
+                    return SubmitStreamDisconnectReason::Done;
                 }
                 SubmitStreamEvent::Response(Ok(None)) => {
-                    return ConnectionEnd::Broken(protocol_error(
+                    return SubmitStreamDisconnectReason::Broken(protocol_error(
                         "the node ended the stream early".to_owned(),
                     ));
                 }
                 SubmitStreamEvent::Response(Err(status)) => {
-                    return ConnectionEnd::Broken(failed(&self.client, &status));
+                    return SubmitStreamDisconnectReason::Broken(failed(&self.client, &status));
                 }
-                SubmitStreamEvent::ReceiverDropped => return ConnectionEnd::Done,
-                SubmitStreamEvent::TimedOut => return ConnectionEnd::Broken(FailedCallAttempt::timed_out()),
+                SubmitStreamEvent::ReceiverDropped => return SubmitStreamDisconnectReason::Done,
+                SubmitStreamEvent::TimedOut => {
+                    return SubmitStreamDisconnectReason::Broken(FailedCallAttempt::timed_out());
+                }
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::failure::{invalid, stopping};
-use crate::worker::{ApplyBatchOutcome, ApplyStreamStart, StateMachineCall, StateMachineHandle};
+use crate::worker::{ApplyBatchOutcome, ApplyStreamInitialState, StateMachineCall, StateMachineHandle};
 use crate::{AppliedOperation, Batch, Position};
 
 /// The lowest version of the service `StateMachine`.
@@ -48,7 +48,7 @@ pub(crate) async fn run(
         };
         let version = hello.protocol_version.min(supported);
         send(&responses, position_message(version, &begun)).await?;
-        let ApplyStreamStart { stream, position, .. } = begun;
+        let ApplyStreamInitialState { stream, position, .. } = begun;
         let position = Position {
             cluster_id: hello.cluster_id,
             ..position
@@ -96,7 +96,7 @@ fn output_number(version: u32, last_output: Option<u64>) -> u64 {
     last_output.filter(|_| version >= OUTPUTS_VERSION).unwrap_or(0)
 }
 
-fn position_message(version: u32, begun: &ApplyStreamStart) -> apply_response::Message {
+fn position_message(version: u32, begun: &ApplyStreamInitialState) -> apply_response::Message {
     apply_response::Message::Position(ApplyPosition {
         protocol_version: version,
         applied_index: begun.position.applied_index,

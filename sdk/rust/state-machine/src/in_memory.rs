@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tracing::warn;
 
 use crate::dropped;
-use crate::outputs::PendingOutputQueue;
+use crate::outputs::StateMachineOutbox;
 use crate::timers::SavedTimer;
 use crate::{AppliedOperation, Batch, Failed, Output, Position, QueryError, Snapshot, StateMachine, Timers};
 
@@ -121,7 +121,7 @@ impl<S: State> StateMachine for InMemory<S> {
         Ok(Box::new(move |out| {
             // serde_json can write values that it cannot read. So the snapshot is read once as a check, before the log behind it is
             // dropped.
-            serde_json::from_slice::<InMemorySnapshot<S, String, PendingOutputQueue>>(&json).map_err(|error| {
+            serde_json::from_slice::<InMemorySnapshot<S, String, StateMachineOutbox>>(&json).map_err(|error| {
                 Failed::new(format!(
                     "the state cannot be restored from its JSON: {error}; keep floats finite, and nest less deeply"
                 ))
@@ -138,7 +138,7 @@ impl<S: State> StateMachine for InMemory<S> {
             timers,
             outputs,
             dropped: mut lost,
-        }: InMemorySnapshot<S, String, PendingOutputQueue> =
+        }: InMemorySnapshot<S, String, StateMachineOutbox> =
             serde_json::from_slice(&json).map_err(|error| {
                 Failed::new(format!(
                     "the snapshot cannot be read as the JSON of this state: {error}"

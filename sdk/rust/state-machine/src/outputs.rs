@@ -111,7 +111,7 @@ impl Output {
 /// The outputs that the state has not seen in the log yet. The SDKs for Go and Python write the same JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(expecting = "struct Outputs")]
-pub(crate) struct PendingOutputQueue {
+pub(crate) struct StateMachineOutbox {
     /// The number of outputs that have left the queue. Its head has the next number.
     appended: u64,
     queue: VecDeque<Output>,
@@ -126,7 +126,7 @@ pub(crate) struct PendingOutputQueue {
     differing_index: Option<u64>,
 }
 
-impl PendingOutputQueue {
+impl StateMachineOutbox {
     /// The number of the newest output.
     pub(crate) fn last(&self) -> u64 {
         self.appended.saturating_add(self.queue.len() as u64)
@@ -274,7 +274,7 @@ mod tests {
                     .map(|(subject, data)| Output::new(subject, data.to_owned()))
                     .collect()
             };
-            let mut outputs = PendingOutputQueue::default();
+            let mut outputs = StateMachineOutbox::default();
             for output in listed("emitted") {
                 outputs.push(output).unwrap();
             }
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn passed_outputs_survive_a_snapshot() {
-        let mut outputs = PendingOutputQueue::default();
+        let mut outputs = StateMachineOutbox::default();
         let mut saved = String::new();
         for index in (1..).take(SEARCHED_MAX + 1) {
             outputs.push(Output::new("added", "x")).unwrap();
@@ -302,14 +302,14 @@ mod tests {
                 ..AppliedOperation::new("old", 0)
             });
             saved = serde_json::to_string(&outputs.saved()).unwrap();
-            outputs = serde_json::from_str::<PendingOutputQueue>(&saved)
+            outputs = serde_json::from_str::<StateMachineOutbox>(&saved)
                 .unwrap()
                 .restored();
         }
         assert!(outputs.queue.iter().all(|output| output.subject == "added"));
         assert!(saved.ends_with(r#""passed":257,"differing_index":1}"#));
         assert_eq!(
-            PendingOutputQueue { passed: 0, ..outputs }
+            StateMachineOutbox { passed: 0, ..outputs }
                 .restored()
                 .differing_index,
             None
@@ -324,12 +324,12 @@ mod tests {
 
     #[test]
     fn full_queue_refuses_outputs_also_after_a_restore() {
-        let mut outputs = PendingOutputQueue::default();
+        let mut outputs = StateMachineOutbox::default();
         let large = Output::new("", vec![0_u8; 1 << 20]);
         for _ in 0..64 {
             outputs.push(large.clone()).unwrap();
         }
-        let mut outputs = PendingOutputQueue { bytes: 0, ..outputs }.restored();
+        let mut outputs = StateMachineOutbox { bytes: 0, ..outputs }.restored();
         assert_eq!(outputs.push(Output::new("", "x")), Err(EmitError::QueueFull));
         outputs.remove(&AppliedOperation::default());
         assert_eq!((outputs.push(large), outputs.last()), (Ok(()), 65));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::outputs::{EmitError, Output, PendingOutputQueue};
+use crate::outputs::{EmitError, Output, StateMachineOutbox};
 
 /// The latest deadline, as in the SDKs for Go and Python, which read the same snapshots.
 const DEADLINE_MAX: u64 = i64::MAX.unsigned_abs();
@@ -21,7 +21,7 @@ pub struct Timers {
     /// Has the same timers as `deadlines`.
     queue: BTreeSet<(u64, String)>,
     deadlines: BTreeMap<String, u64>,
-    pub(crate) outputs: PendingOutputQueue,
+    pub(crate) outputs: StateMachineOutbox,
 }
 
 /// A timer in a snapshot.
@@ -113,7 +113,7 @@ impl Timers {
         saved.collect()
     }
 
-    pub(crate) fn load(saved: Vec<SavedTimer<String>>, outputs: PendingOutputQueue) -> Self {
+    pub(crate) fn load(saved: Vec<SavedTimer<String>>, outputs: StateMachineOutbox) -> Self {
         let mut timers = Self {
             outputs: outputs.restored(),
             ..Self::default()

@@ -18,7 +18,7 @@ const OUTPUTS_BYTES: usize = 1 << 20;
 /// A call of a method of the state machine.
 pub(crate) enum StateMachineCall {
     /// An Apply stream begins: batches of earlier streams are rejected from now on.
-    Begin(oneshot::Sender<Result<ApplyStreamStart, Failed>>),
+    Begin(oneshot::Sender<Result<ApplyStreamInitialState, Failed>>),
     Apply {
         stream: u64,
         batch: Batch,
@@ -36,7 +36,7 @@ pub(crate) enum StateMachineCall {
 }
 
 /// A new Apply stream.
-pub(crate) struct ApplyStreamStart {
+pub(crate) struct ApplyStreamInitialState {
     /// Identifies the stream in [`StateMachineCall::Apply`].
     pub(crate) stream: u64,
     pub(crate) position: Position,
@@ -162,10 +162,10 @@ impl<M: StateMachine> StateMachineThread<M> {
         }
     }
 
-    fn begin(&mut self) -> Result<ApplyStreamStart, Failed> {
+    fn begin(&mut self) -> Result<ApplyStreamInitialState, Failed> {
         self.position = self.machine.position()?;
         self.stream += 1;
-        Ok(ApplyStreamStart {
+        Ok(ApplyStreamInitialState {
             stream: self.stream,
             position: self.position,
             results_may_differ: self.machine.results_may_differ(),

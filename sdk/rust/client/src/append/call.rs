@@ -11,12 +11,13 @@ use tonic::{Request, Response, Status};
 use super::{Append, AppendError, Appended, outcome};
 use crate::{
     client::batches::{
-        BatchableSubmission as _, BatchedOutcome, Content as _, PriorAttemptsOutcome, SUBMISSION_BYTES_MAX,
+        BatchableSubmission as _, BatchedSubmissionOutcome, Content as _, PriorAttemptsOutcome,
+        SUBMISSION_BYTES_MAX,
     },
-    client::{CallWriteScope, Client, ClientCallSpec, FailedCallAttempt},
+    client::{Client, ClientCallSpec, FailedCallAttempt, RpcMutationTarget},
     error::Error,
     retry::FailedCallOutcome,
-    sequences::AttemptSessionFields,
+    sequences::SessionDeduplicationFields,
     session::Session,
     traced,
 };
@@ -41,18 +42,18 @@ impl Client {
         let (_in_progress, shared) = can_share.then(|| batches.begin(self, &append.submission)).unzip();
         let answer = match shared.flatten() {
             Some(shared) => shared.wait(deadline).await,
-            None => Ok(BatchedOutcome::Unsent),
+            None => Ok(BatchedSubmissionOutcome::Unsent),
         };
         let (mut sequence, mut earlier) = match answer {
-            Ok(BatchedOutcome::Final(outcome)) => return outcome,
-            Ok(BatchedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
-            Ok(BatchedOutcome::Unsent) => (None, PriorAttemptsOutcome::NotAppended),
+            Ok(BatchedSubmissionOutcome::Final(outcome)) => return outcome,
+            Ok(BatchedSubmissionOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(BatchedSubmissionOutcome::Unsent) => (None, PriorAttemptsOutcome::NotAppended),
             Err(verdict) => return Err(self.append_timed_out(verdict)),
         };
         if append.has_key {
             return Box::pin(self.append_unbatched(
                 append,
-                AttemptSessionFields::default(),
+                SessionDeduplicationFields::default(),
                 deadline,
                 earlier,
             ))
@@ -85,7 +86,7 @@ impl Client {
     async fn append_unbatched(
         &self,
         append: &Append,
-        stamp: AttemptSessionFields,
+        stamp: SessionDeduplicationFields,
         deadline: Instant,
         earlier: PriorAttemptsOutcome,
     ) -> Result<Appended, AppendError> {
@@ -137,7 +138,7 @@ impl Client {
         ClientCallSpec {
             action: "append",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Log,
+            writes: RpcMutationTarget::Log,
             repeatable: true,
         }
     }
@@ -161,7 +162,7 @@ impl Session {
         };
         let stamp = match &pending {
             Some(pending) => pending.stamp(),
-            None => AttemptSessionFields::default(),
+            None => SessionDeduplicationFields::default(),
         };
         let deadline = Instant::now() + self.client().options().timeout;
         let appending =

@@ -27,17 +27,18 @@ use crate::{
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
-    leader_preference::LeaderPreference,
+    leader_preference::ReadRoutingLeaderHint,
     operation_log::OperationLog,
     options::Options,
-    retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome},
+    retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
     security::{CallCredentials, CredentialProvider},
-    sequences::AttemptSessionFields,
+    sequences::SessionDeduplicationFields,
     targets::EndpointSelector,
     traced,
 };
 use batches::{
-    BatchedOutcome, DeduplicationMode, PriorAttemptsOutcome, SUBMISSION_BYTES_MAX, SubmissionBatcher,
+    BatchedSubmissionOutcome, DeduplicationMode, PriorAttemptsOutcome, SUBMISSION_BYTES_MAX,
+    SubmissionBatcher,
 };
 
 /// An attempt of a query may take the remaining time divided by this.
@@ -84,7 +85,7 @@ pub struct Submission {
     pub wait_for: WaitFor,
 }
 
-impl AttemptSessionFields {
+impl SessionDeduplicationFields {
     pub(crate) fn submission(self, operation: Bytes, wait_for: WaitFor) -> Submission {
         Submission {
             operation,
@@ -162,12 +163,12 @@ pub struct QueryAnswer {
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<SharedClientState>,
-    pub(crate) proxy_denials: ProxyDenialPolicy,
+    pub(crate) proxy_denials: ProxyAuthErrorPolicy,
 }
 
 /// The meaning, for a call to the consumer API, of a status 401 or 403 that carries none of the cluster's error reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProxyDenialPolicy {
+pub(crate) enum ProxyAuthErrorPolicy {
     Refusal,
     /// A gateway denies every request while its authorizer is down.
     Outage,
@@ -178,7 +179,7 @@ struct SharedClientState {
     options: Options,
     targets: Mutex<EndpointSelector>,
     channels: Arc<ConnectionPool>,
-    load_target: Arc<LeaderPreference>,
+    load_target: Arc<ReadRoutingLeaderHint>,
     /// Held during an attempt to connect to the leader.
     following: tokio::sync::Mutex<()>,
     batches: Arc<SubmissionBatcher<Bytes>>,
@@ -231,7 +232,7 @@ impl Client {
         let targets = Mutex::new(EndpointSelector::new(endpoints, options.follow_leader));
         let following = tokio::sync::Mutex::new(());
         Ok(Self {
-            proxy_denials: ProxyDenialPolicy::Refusal,
+            proxy_denials: ProxyAuthErrorPolicy::Refusal,
             shared: Arc::new(SharedClientState {
                 options,
                 targets,
@@ -313,12 +314,14 @@ impl Client {
         let (_in_progress, shared) = self.batches().begin(self, &submission.operation);
         let answer = match shared {
             Some(shared) => shared.wait(deadline).await,
-            None => Ok(BatchedOutcome::Unsent),
+            None => Ok(BatchedSubmissionOutcome::Unsent),
         };
         let (sequence, earlier) = match answer {
-            Ok(BatchedOutcome::Final(committed)) => return Ok(committed),
-            Ok(BatchedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
-            Ok(BatchedOutcome::Unsent) => (self.batches().sequence(), PriorAttemptsOutcome::NotAppended),
+            Ok(BatchedSubmissionOutcome::Final(committed)) => return Ok(committed),
+            Ok(BatchedSubmissionOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(BatchedSubmissionOutcome::Unsent) => {
+                (self.batches().sequence(), PriorAttemptsOutcome::NotAppended)
+            }
             Err(verdict) => {
                 let call = submit_call(self.options().timeout, &submission);
                 return Err(call.error_for(verdict, &self.target(), FailedCallAttempt::timed_out()));
@@ -409,7 +412,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "query",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let (response, _) = self
@@ -460,7 +463,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "transfer leadership",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: false,
         };
         let response = self
@@ -487,9 +490,9 @@ impl Client {
             action: "change the membership",
             timeout: self.options().timeout,
             writes: if request.dry_run {
-                CallWriteScope::Nothing
+                RpcMutationTarget::Nothing
             } else {
-                CallWriteScope::Membership
+                RpcMutationTarget::Membership
             },
             repeatable: true,
         };
@@ -508,7 +511,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "raise the feature level",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let message = v1::RaiseFeatureLevelRequest {};
@@ -527,7 +530,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "accept the loss of history",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: message.dry_run,
         };
         let accepting = self.call_cluster(call, message, |mut cluster, request| async move {
@@ -544,7 +547,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "take a snapshot",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let message = v1::TakeSnapshotRequest {};
@@ -562,7 +565,7 @@ impl Client {
         let call = ClientCallSpec {
             action: "export the consumers",
             timeout: self.options().timeout,
-            writes: CallWriteScope::Nothing,
+            writes: RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let exporting = self.call_cluster(call, message, |mut cluster, request| async move {
@@ -652,8 +655,8 @@ impl Client {
         let mut attempts = CallRetryState::new(
             self.options().backoff,
             self.targets().count(),
-            CallKind {
-                appends: call.writes != CallWriteScope::Nothing,
+            CallRetryProperties {
+                appends: call.writes != RpcMutationTarget::Nothing,
                 repeatable: call.repeatable,
             },
         );
@@ -684,10 +687,10 @@ impl Client {
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let failure = match (call.writes, failed.reason.as_str()) {
-                (CallWriteScope::Execution | CallWriteScope::Erasure, reason::NO_REPLICATOR) => {
+                (RpcMutationTarget::Execution | RpcMutationTarget::Erasure, reason::NO_REPLICATOR) => {
                     CallAttemptFailure::Errored(Class::Retry)
                 }
-                (CallWriteScope::Execution | CallWriteScope::Erasure, reason::INVALID_REQUEST) => {
+                (RpcMutationTarget::Execution | RpcMutationTarget::Erasure, reason::INVALID_REQUEST) => {
                     CallAttemptFailure::Errored(Class::Invalid)
                 }
                 _ => failed.failure,
@@ -695,8 +698,8 @@ impl Client {
             match attempts.failed(failure, remaining, rand::random()) {
                 CallRetryDecision::Retry(delay) => tokio::time::sleep(delay).await,
                 CallRetryDecision::Stop(verdict) => {
-                    let best_error =
-                        best_error.filter(|_| call.writes == CallWriteScope::Log || failed.reason.is_empty());
+                    let best_error = best_error
+                        .filter(|_| call.writes == RpcMutationTarget::Log || failed.reason.is_empty());
                     let (target, failed) = best_error.unwrap_or((target, failed));
                     return Err(call.error_for(verdict, &target, failed));
                 }
@@ -896,14 +899,14 @@ pub(crate) struct ClientCallSpec {
     /// Verb phrase for error messages that start with "cannot".
     pub(crate) action: &'static str,
     pub(crate) timeout: Duration,
-    pub(crate) writes: CallWriteScope,
+    pub(crate) writes: RpcMutationTarget,
     /// Whether an attempt with an unknown outcome may be retried.
     pub(crate) repeatable: bool,
 }
 
 /// The part of the cluster that a call changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CallWriteScope {
+pub(crate) enum RpcMutationTarget {
     Nothing,
     Log,
     Membership,
@@ -912,7 +915,7 @@ pub(crate) enum CallWriteScope {
     Erasure,
 }
 
-impl CallWriteScope {
+impl RpcMutationTarget {
     /// Ends the message of an error that changed nothing.
     fn unchanged(self) -> &'static str {
         match self {
@@ -972,7 +975,7 @@ impl ClientCallSpec {
                     "cannot {action}: no answer within {seconds} s; last {target}: {message}; see `raftctl status`"
                 ))
             }
-            FailedCallOutcome::TimedOut if reason.is_empty() && self.writes == CallWriteScope::Nothing => {
+            FailedCallOutcome::TimedOut if reason.is_empty() && self.writes == RpcMutationTarget::Nothing => {
                 Error::NoLeader(format!(
                     "cannot {action}: no node answered within {seconds} s; last {target}: {message}; see `raftctl status`"
                 ))
@@ -992,12 +995,12 @@ impl ClientCallSpec {
     fn unknown(&self, target: &Endpoint, message: &str, reason: String) -> Error {
         let action = self.action;
         let advice = match self.writes {
-            CallWriteScope::Nothing => {
+            RpcMutationTarget::Nothing => {
                 return Error::Failed(format!(
                     "cannot {action}: {target}: {message}; see `raftctl status`"
                 ));
             }
-            CallWriteScope::Log if reason == reason::NOT_EXECUTED => {
+            RpcMutationTarget::Log if reason == reason::NOT_EXECUTED => {
                 return Error::Unknown {
                     message: format!(
                         "no result of the operation: {target}: {message}; do not submit it again"
@@ -1005,13 +1008,15 @@ impl ClientCallSpec {
                     reason,
                 };
             }
-            CallWriteScope::Log => "; it may have been appended, check the log before you submit it again",
-            CallWriteScope::Membership => "; it may have been changed, see `raftctl member list`",
-            CallWriteScope::Erasure => "; see `raftctl erase status`, or repeat the command, which is safe",
-            CallWriteScope::Consumer => "; it may have taken effect, see `raftctl consumer list`",
+            RpcMutationTarget::Log => "; it may have been appended, check the log before you submit it again",
+            RpcMutationTarget::Membership => "; it may have been changed, see `raftctl member list`",
+            RpcMutationTarget::Erasure => {
+                "; see `raftctl erase status`, or repeat the command, which is safe"
+            }
+            RpcMutationTarget::Consumer => "; it may have taken effect, see `raftctl consumer list`",
             // The node has given the same advice.
-            CallWriteScope::Execution if message.contains("raftctl parked list") => "",
-            CallWriteScope::Execution => {
+            RpcMutationTarget::Execution if message.contains("raftctl parked list") => "",
+            RpcMutationTarget::Execution => {
                 "; it may have taken effect, see `raftctl parked list` and `raftctl status`"
             }
         };
@@ -1047,7 +1052,7 @@ fn submit_call(timeout: Duration, submission: &Submission) -> ClientCallSpec {
     ClientCallSpec {
         action: "submit the operation",
         timeout,
-        writes: CallWriteScope::Log,
+        writes: RpcMutationTarget::Log,
         repeatable: !submission.client_id.is_empty(),
     }
 }
@@ -1098,7 +1103,7 @@ mod tests {
         let call = ClientCallSpec {
             action: "skip the operation",
             timeout: Duration::from_secs(1),
-            writes: CallWriteScope::Execution,
+            writes: RpcMutationTarget::Execution,
             repeatable: false,
         };
         let node = Endpoint::parse("node:5001").unwrap();

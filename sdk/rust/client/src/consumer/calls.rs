@@ -8,12 +8,14 @@ use tonic::{Code, Request, Response, Status};
 
 use super::milliseconds;
 use crate::client::{
-    CallWriteScope, Client, ClientCallSpec, FailedCallAttempt, ProxyDenialPolicy, QUERY_ATTEMPT_MIN,
-    QUERY_ATTEMPTS,
+    Client, ClientCallSpec, FailedCallAttempt, ProxyAuthErrorPolicy, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS,
+    RpcMutationTarget,
 };
 use crate::connection::{GrpcConnection, status_through};
 use crate::error::{Class, Error, describe, is_denied, reason_of};
-use crate::retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome};
+use crate::retry::{
+    CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome,
+};
 
 /// The time for which a pull waits by default, and the longest time.
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
@@ -66,7 +68,7 @@ impl Client {
     #[must_use]
     pub fn outlasting_proxy_denials(&self) -> Self {
         let mut client = self.clone();
-        client.proxy_denials = ProxyDenialPolicy::Outage;
+        client.proxy_denials = ProxyAuthErrorPolicy::Outage;
         client
     }
 
@@ -83,7 +85,7 @@ impl Client {
         &self,
         request: v1::DeclareConsumerRequest,
     ) -> Result<v1::DeclareConsumerResponse, ConsumerCallError> {
-        let call = self.consumers_call("declare the consumer", CallWriteScope::Consumer);
+        let call = self.consumers_call("declare the consumer", RpcMutationTarget::Consumer);
         let declared = request.settings.clone().unwrap_or_default();
         let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.declare_consumer(request).await
@@ -102,7 +104,7 @@ impl Client {
 
     /// The settings and the status of a consumer, from the leader. It is rejected with `NO_SUCH_CONSUMER` if there is none.
     pub async fn get_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("get the consumer", CallWriteScope::Nothing);
+        let call = self.consumers_call("get the consumer", RpcMutationTarget::Nothing);
         let request = v1::GetConsumerRequest { name: name.into() };
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.get_consumer(request).await
@@ -128,7 +130,7 @@ impl Client {
     }
 
     async fn send_list(&self, request: v1::ListConsumersRequest) -> Result<Vec<v1::Consumer>, Error> {
-        let call = self.consumers_call("list the consumers", CallWriteScope::Nothing);
+        let call = self.consumers_call("list the consumers", RpcMutationTarget::Nothing);
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.list_consumers(request).await
         });
@@ -137,7 +139,7 @@ impl Client {
 
     /// Deletes a consumer, which ends its workers.
     pub async fn delete_consumer(&self, name: impl Into<String>) -> Result<(), Error> {
-        let call = self.consumers_call("delete the consumer", CallWriteScope::Consumer);
+        let call = self.consumers_call("delete the consumer", RpcMutationTarget::Consumer);
         let request = v1::DeleteConsumerRequest { name: name.into() };
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.delete_consumer(request).await
@@ -155,7 +157,7 @@ impl Client {
         let wait = request
             .wait_milliseconds
             .map_or(WAIT_DEFAULT, Duration::from_millis);
-        let mut call = self.consumers_call("pull", CallWriteScope::Nothing);
+        let mut call = self.consumers_call("pull", RpcMutationTarget::Nothing);
         call.timeout = call.timeout.saturating_add(wait.min(WAIT_MAX));
         let began = Instant::now();
         self.call_consumers(CONSUMERS, call, request, |mut service, mut request| async move {
@@ -179,7 +181,7 @@ impl Client {
         &self,
         request: v1::AcknowledgeRequest,
     ) -> Result<Vec<String>, ConsumerCallError> {
-        let call = self.consumers_call("acknowledge", CallWriteScope::Nothing);
+        let call = self.consumers_call("acknowledge", RpcMutationTarget::Nothing);
         let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.acknowledge(request).await
         });
@@ -188,7 +190,7 @@ impl Client {
 
     /// A page of the open queues of a consumer, by their next index.
     pub async fn list_queues(&self, request: v1::ListQueuesRequest) -> Result<v1::ListQueuesResponse, Error> {
-        let call = self.consumers_call("list the queues", CallWriteScope::Nothing);
+        let call = self.consumers_call("list the queues", RpcMutationTarget::Nothing);
         self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.list_queues(request).await
         })
@@ -197,7 +199,7 @@ impl Client {
 
     /// Resumes parked queues, and ends the backoff of others. Returns their number, without those of an attempt whose response was lost.
     pub async fn retry_queues(&self, request: v1::RetryQueuesRequest) -> Result<u32, Error> {
-        let call = self.consumers_call("retry the queues", CallWriteScope::Consumer);
+        let call = self.consumers_call("retry the queues", RpcMutationTarget::Consumer);
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.retry_queues(request).await
         });
@@ -230,7 +232,7 @@ impl Client {
     }
 
     async fn send_drop(&self, request: v1::DropOperationsRequest) -> Result<u32, Error> {
-        let call = self.consumers_call("drop the operations", CallWriteScope::Consumer);
+        let call = self.consumers_call("drop the operations", RpcMutationTarget::Consumer);
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.drop_operations(request).await
         });
@@ -243,7 +245,7 @@ impl Client {
         name: impl Into<String>,
         start: impl Into<v1::ConsumerStart>,
     ) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("reset the consumer", CallWriteScope::Consumer);
+        let call = self.consumers_call("reset the consumer", RpcMutationTarget::Consumer);
         let request = v1::ResetConsumerRequest {
             name: name.into(),
             start: Some(start.into()),
@@ -256,7 +258,7 @@ impl Client {
 
     /// Gives no new leases until [`Client::resume_consumer`]. Running leases finish. It needs feature level 5.
     pub async fn pause_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("pause the consumer", CallWriteScope::Consumer);
+        let call = self.consumers_call("pause the consumer", RpcMutationTarget::Consumer);
         let request = v1::PauseConsumerRequest { name: name.into() };
         let answer = self.call_consumers(
             CONSUMER_CONTROL,
@@ -269,7 +271,7 @@ impl Client {
 
     /// Ends the pause of a consumer. A declaration does not end it.
     pub async fn resume_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("resume the consumer", CallWriteScope::Consumer);
+        let call = self.consumers_call("resume the consumer", RpcMutationTarget::Consumer);
         let request = v1::ResumeConsumerRequest { name: name.into() };
         let answer = self.call_consumers(
             CONSUMER_CONTROL,
@@ -288,7 +290,7 @@ impl Client {
         subject: impl Into<String>,
         from_index: u64,
     ) -> Result<u32, Error> {
-        let call = self.consumers_call("redeliver", CallWriteScope::Consumer);
+        let call = self.consumers_call("redeliver", RpcMutationTarget::Consumer);
         let request = v1::RedeliverRequest {
             name: name.into(),
             subject: subject.into(),
@@ -303,7 +305,7 @@ impl Client {
         Ok(answer.await?.queues)
     }
 
-    pub(super) fn consumers_call(&self, action: &'static str, writes: CallWriteScope) -> ClientCallSpec {
+    pub(super) fn consumers_call(&self, action: &'static str, writes: RpcMutationTarget) -> ClientCallSpec {
         ClientCallSpec {
             action,
             timeout: self.options().timeout,
@@ -335,8 +337,8 @@ impl Client {
         let remaining = || call.timeout.saturating_sub(began.elapsed());
         let backoff = self.options().backoff;
         let endpoints = self.targets().count();
-        let kind = CallKind {
-            appends: call.writes != CallWriteScope::Nothing,
+        let kind = CallRetryProperties {
+            appends: call.writes != RpcMutationTarget::Nothing,
             repeatable: true,
         };
         let mut attempts = CallRetryState::new(backoff, endpoints, kind);
@@ -399,7 +401,7 @@ impl Client {
     }
 
     fn is_outage_of_proxy(&self, status: &Status) -> bool {
-        self.proxy_denials == ProxyDenialPolicy::Outage
+        self.proxy_denials == ProxyAuthErrorPolicy::Outage
             && is_denied(status.code())
             && reason_of(status).is_empty()
     }

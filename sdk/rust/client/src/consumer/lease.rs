@@ -26,7 +26,7 @@ pub fn operation_id(operation: &LoggedOperation) -> String {
 
 /// The state that a handler and its worker share.
 #[derive(Debug)]
-pub(super) struct SharedLeaseState {
+pub(super) struct SharedConsumerLeaseState {
     pub(super) done_through: AtomicU64,
     pub(super) is_stopping: AtomicBool,
     timeout: Duration,
@@ -34,7 +34,7 @@ pub(super) struct SharedLeaseState {
     renewed: Mutex<DualClockInstant>,
 }
 
-impl SharedLeaseState {
+impl SharedConsumerLeaseState {
     pub(super) fn new(timeout: Duration, renewed: DualClockInstant) -> Self {
         Self {
             done_through: AtomicU64::new(0),
@@ -80,7 +80,7 @@ pub struct Lease {
     pub attempt: u32,
     /// In the order of the log.
     pub operations: Vec<LoggedOperation>,
-    pub(super) progress: Arc<SharedLeaseState>,
+    pub(super) progress: Arc<SharedConsumerLeaseState>,
 }
 
 impl Lease {

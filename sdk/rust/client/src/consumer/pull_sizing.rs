@@ -41,13 +41,13 @@ fn fitting(count: usize, took: Duration, time: Duration) -> usize {
 
 /// Adapts the size of leases, so that handlers neither wait for operations nor leave many unused.
 #[derive(Debug)]
-pub(super) struct LeaseSizer {
+pub(super) struct ConsumerLeaseBatchSizer {
     pub(super) granularity: HandlerGranularity,
     pub(super) operations: usize,
     operations_max: usize,
 }
 
-impl LeaseSizer {
+impl ConsumerLeaseBatchSizer {
     /// `chosen` is the maximum that the application has set. For a handler of whole leases, that is the size of its batches.
     /// The caller ensures that it is at least 1.
     pub(super) fn new(granularity: HandlerGranularity, chosen: Option<usize>) -> Self {
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn leases_fit_the_speed_of_handlers() {
-        let mut pace = LeaseSizer::new(HandlerGranularity::Operation, None);
+        let mut pace = ConsumerLeaseBatchSizer::new(HandlerGranularity::Operation, None);
         for (done, left, milliseconds, operations) in [
             (1, 0, 1, 2),
             (2, 0, 1, 16),
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn whole_leases_shrink_only_if_operations_are_left() {
         let slow = Duration::from_secs(5);
-        let mut pace = LeaseSizer::new(HandlerGranularity::Lease, Some(100));
+        let mut pace = ConsumerLeaseBatchSizer::new(HandlerGranularity::Lease, Some(100));
         assert_eq!(pace.operations, 100);
         for (done, left, operations) in [(100, 0, 100), (1, 99, 1), (1, 0, 2), (2, 0, 4)] {
             pace.on_lease_end(done, left, slow);

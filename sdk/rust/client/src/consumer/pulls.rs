@@ -13,7 +13,7 @@ use super::calls::{CONSUMERS, ConsumerCallError};
 use super::dual_clock::DualClockInstant;
 use super::milliseconds;
 use super::pull_sizing::PullResponseSizer;
-use crate::client::{CallWriteScope, Client};
+use crate::client::{Client, RpcMutationTarget};
 use crate::error::{Error, reason_of};
 
 /// Many gateways end a request after 15 seconds.
@@ -47,14 +47,14 @@ pub(super) struct TimedPullResponse {
 }
 
 #[derive(Debug)]
-pub(super) struct LeasePuller {
+pub(super) struct ConsumerLeasePuller {
     /// The fields common to all pull requests.
     template: v1::PullRequest,
-    state: Mutex<LeasePullerState>,
+    state: Mutex<ConsumerLeasePullerState>,
 }
 
 #[derive(Debug, Default)]
-struct LeasePullerState {
+struct ConsumerLeasePullerState {
     number: u64,
     last_answered: u64,
     /// Set at the stop. Only the closing pull makes further attempts.
@@ -64,7 +64,7 @@ struct LeasePullerState {
     outstanding: Option<(Instant, Duration)>,
 }
 
-impl LeasePullerState {
+impl ConsumerLeasePullerState {
     fn assign_number(&mut self, request: &mut v1::PullRequest) {
         self.number += 1;
         request.number = self.number;
@@ -112,7 +112,7 @@ fn weight(operation: &v1::LoggedOperation) -> usize {
     OPERATION_BYTES + operation.data.len() + operation.subject.len() + operation.submitter.len() + headers
 }
 
-impl LeasePuller {
+impl ConsumerLeasePuller {
     pub(super) fn new(declaration: &v1::DeclareConsumerRequest) -> Self {
         let settings = declaration.settings.as_ref();
         let template = v1::PullRequest {
@@ -128,11 +128,11 @@ impl LeasePuller {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, LeasePullerState> {
+    fn state(&self) -> MutexGuard<'_, ConsumerLeasePullerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes attempts until a response or the timeout. After [`LeasePuller::close`] it makes no further one, and returns no leases.
+    /// Makes attempts until a response or the timeout. After [`ConsumerLeasePuller::close`] it makes no further one, and returns no leases.
     pub(super) async fn pull(
         &self,
         client: &Client,
@@ -141,7 +141,7 @@ impl LeasePuller {
     ) -> Result<TimedPullResponse, ConsumerCallError> {
         let slack = self.state().response_sizer.slack;
         let timeout = client.options().timeout.saturating_add(PULL_WAIT + slack);
-        let mut call = client.consumers_call("pull", CallWriteScope::Nothing);
+        let mut call = client.consumers_call("pull", RpcMutationTarget::Nothing);
         call.timeout = timeout;
         let request = v1::PullRequest {
             leases: count(leases),
@@ -194,7 +194,7 @@ impl LeasePuller {
 
     /// Ends the pull that waits, and releases the leases of a response that is on its way. It may get one lease itself.
     pub(super) async fn closing_pull(&self, client: &Client) -> Result<TimedPullResponse, Error> {
-        let mut call = client.consumers_call("pull", CallWriteScope::Nothing);
+        let mut call = client.consumers_call("pull", RpcMutationTarget::Nothing);
         call.timeout = CLOSING_PULL_TIMEOUT;
         let request = v1::PullRequest {
             wait_milliseconds: Some(0),

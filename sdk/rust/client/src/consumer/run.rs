@@ -10,9 +10,9 @@ use tokio::time::MissedTickBehavior;
 use super::calls::ConsumerCallError;
 use super::dual_clock::DualClockInstant;
 use super::log_limit::WarningRateLimiter;
-use super::pull_sizing::{HandlerGranularity, LeaseSizer};
-use super::pulls::{LeasePuller, TimedPullResponse, new_worker_name};
-use super::slots::WorkerLeaseSlots;
+use super::pull_sizing::{ConsumerLeaseBatchSizer, HandlerGranularity};
+use super::pulls::{ConsumerLeasePuller, TimedPullResponse, new_worker_name};
+use super::slots::ConsumerHandlerPool;
 use super::{Lease, Outcome, Worker};
 use crate::{Client, Error};
 
@@ -74,7 +74,7 @@ impl Client {
             declared = self.retry_through_outages(&worker, declare) => drop(declared?),
             () = &mut stop => return Ok(()),
         }
-        let pulls = LeasePuller::new(&worker.declaration);
+        let pulls = ConsumerLeasePuller::new(&worker.declaration);
         // At the start, the denial of a proxy means wrong credentials.
         let client = self.outlasting_proxy_denials();
         client.work(&worker, unit, &pulls, stop, &Arc::new(handler)).await
@@ -84,7 +84,7 @@ impl Client {
         &self,
         worker: &Worker,
         unit: HandlerGranularity,
-        pulls: &LeasePuller,
+        pulls: &ConsumerLeasePuller,
         mut stop: Pin<&mut impl Future<Output = ()>>,
         handler: &Arc<H>,
     ) -> Result<(), Error>
@@ -94,7 +94,8 @@ impl Client {
     {
         let name = &worker.declaration.name;
         let mut concurrency = worker.concurrency.0.subscribe();
-        let mut slots = WorkerLeaseSlots::new(name, LeaseSizer::new(unit, worker.lease_operations));
+        let mut slots =
+            ConsumerHandlerPool::new(name, ConsumerLeaseBatchSizer::new(unit, worker.lease_operations));
         let mut pull: InFlightCall<TimedPullResponse> = None;
         let mut closing: InFlightCall<TimedPullResponse> = None;
         let mut acknowledge: InFlightCall<Vec<String>> = None;
@@ -279,7 +280,10 @@ mod tests {
             lease_timeout_milliseconds: 3_600_000,
         };
         let sent = DualClockInstant::now();
-        let mut slots = WorkerLeaseSlots::new("a", LeaseSizer::new(HandlerGranularity::Operation, None));
+        let mut slots = ConsumerHandlerPool::new(
+            "a",
+            ConsumerLeaseBatchSizer::new(HandlerGranularity::Operation, None),
+        );
         slots.admit(TimedPullResponse { response, sent });
         let handler = Arc::new(|_: Lease| std::future::ready(Outcome::nack("no\nstamps")));
         slots.start(1, &handler);

@@ -13,14 +13,14 @@ use raftlog_text::one_line;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::dual_clock::DualClockInstant;
-use super::lease::{Lease, Outcome, SharedLeaseState};
+use super::lease::{Lease, Outcome, SharedConsumerLeaseState};
 use super::log_limit::WarningRateLimiter;
-use super::pull_sizing::{HandlerGranularity, LeaseSizer};
+use super::pull_sizing::{ConsumerLeaseBatchSizer, HandlerGranularity};
 use super::pulls::TimedPullResponse;
 use crate::error::MESSAGE_CHARS_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LeaseValidity {
+enum ConsumerLeaseValidity {
     /// The lease may have expired on its way. Its handler waits for an extension.
     Unconfirmed,
     Valid,
@@ -36,8 +36,8 @@ struct WorkerHeldLease {
     subject: String,
     /// The indexes of its operations.
     indexes: Vec<u64>,
-    progress: Arc<SharedLeaseState>,
-    validity: LeaseValidity,
+    progress: Arc<SharedConsumerLeaseState>,
+    validity: ConsumerLeaseValidity,
     /// When the request in flight was made, if that extends the lease.
     extension_sent: Option<DualClockInstant>,
     /// Its handler, and when that began.
@@ -52,8 +52,8 @@ impl WorkerHeldLease {
     }
 
     fn lose(&mut self, log: &mut WorkerWarningLog) {
-        if self.validity != LeaseValidity::Lost {
-            self.validity = LeaseValidity::Lost;
+        if self.validity != ConsumerLeaseValidity::Lost {
+            self.validity = ConsumerLeaseValidity::Lost;
             self.cancel();
             log.lost(&self.subject);
         }
@@ -101,8 +101,8 @@ impl WorkerWarningLog {
 }
 
 #[derive(Debug)]
-pub(super) struct WorkerLeaseSlots {
-    pub(super) lease_sizer: LeaseSizer,
+pub(super) struct ConsumerHandlerPool {
+    pub(super) lease_sizer: ConsumerLeaseBatchSizer,
     handlers: JoinSet<Outcome>,
     running: HashMap<Id, WorkerHeldLease>,
     /// The task of each subject whose handler runs.
@@ -119,8 +119,8 @@ pub(super) struct WorkerLeaseSlots {
     log: WorkerWarningLog,
 }
 
-impl WorkerLeaseSlots {
-    pub(super) fn new(consumer: &str, lease_sizer: LeaseSizer) -> Self {
+impl ConsumerHandlerPool {
+    pub(super) fn new(consumer: &str, lease_sizer: ConsumerLeaseBatchSizer) -> Self {
         Self {
             lease_sizer,
             handlers: JoinSet::new(),
@@ -146,7 +146,7 @@ impl WorkerLeaseSlots {
         self.running.len() + self.waiting.len() + self.ended.len()
     }
 
-    /// Lets new leases wait for [`WorkerLeaseSlots::start`].
+    /// Lets new leases wait for [`ConsumerHandlerPool::start`].
     pub(super) fn admit(&mut self, pulled: TimedPullResponse) {
         let timeout = Duration::from_millis(pulled.response.lease_timeout_milliseconds);
         let now = DualClockInstant::now();
@@ -162,12 +162,12 @@ impl WorkerLeaseSlots {
             for (replaced, _) in earlier.extract_if(.., |(held, _)| held.subject == subject) {
                 self.ended.push(replaced.complete(Outcome::release().0));
             }
-            let progress = Arc::new(SharedLeaseState::new(timeout, pulled.sent));
+            let progress = Arc::new(SharedConsumerLeaseState::new(timeout, pulled.sent));
             // The pull may only have waited. But the link may also be slow, or the process was suspended with the response in its socket.
             let validity = if progress.needs_extension(now) {
-                LeaseValidity::Unconfirmed
+                ConsumerLeaseValidity::Unconfirmed
             } else {
-                LeaseValidity::Valid
+                ConsumerLeaseValidity::Valid
             };
             let held = WorkerHeldLease {
                 token: leased.token,
@@ -197,13 +197,14 @@ impl WorkerLeaseSlots {
         F: Future<Output = Outcome> + Send,
     {
         for (mut held, lease) in std::mem::take(&mut self.waiting) {
-            let waits =
-                held.validity == LeaseValidity::Unconfirmed || self.subjects.contains_key(&held.subject);
+            let waits = held.validity == ConsumerLeaseValidity::Unconfirmed
+                || self.subjects.contains_key(&held.subject);
             if waits && !self.is_stopping {
                 self.waiting.push((held, lease));
                 continue;
             }
-            if self.is_stopping || held.validity == LeaseValidity::Lost || self.running.len() >= limit {
+            if self.is_stopping || held.validity == ConsumerLeaseValidity::Lost || self.running.len() >= limit
+            {
                 self.ended.push(held.complete(Outcome::release().0));
                 continue;
             }
@@ -253,15 +254,15 @@ impl WorkerLeaseSlots {
         }
     }
 
-    /// The entries for the next request. If there are any, and the request succeeds, call [`WorkerLeaseSlots::on_ack_response`].
+    /// The entries for the next request. If there are any, and the request succeeds, call [`ConsumerHandlerPool::on_ack_response`].
     pub(super) fn take_acks(&mut self, now: DualClockInstant) -> Vec<Acknowledgement> {
         let mut acks = std::mem::take(&mut self.ended);
         self.reported = std::mem::take(&mut self.handled);
         for held in all(&mut self.running, &mut self.waiting) {
             let is_due = match held.validity {
-                LeaseValidity::Unconfirmed => true,
-                LeaseValidity::Valid => held.progress.needs_extension(now),
-                LeaseValidity::Lost => false,
+                ConsumerLeaseValidity::Unconfirmed => true,
+                ConsumerLeaseValidity::Valid => held.progress.needs_extension(now),
+                ConsumerLeaseValidity::Lost => false,
             };
             held.extension_sent = is_due.then_some(now);
             if is_due {
@@ -281,8 +282,8 @@ impl WorkerLeaseSlots {
         for held in all(&mut self.running, &mut self.waiting).chain(&mut self.reported) {
             if let Some(sent) = held.extension_sent.take() {
                 held.progress.renew(sent);
-                if held.validity == LeaseValidity::Unconfirmed {
-                    held.validity = LeaseValidity::Valid;
+                if held.validity == ConsumerLeaseValidity::Unconfirmed {
+                    held.validity = ConsumerLeaseValidity::Valid;
                 }
             }
             if lost.contains(&held.token) {
@@ -294,7 +295,7 @@ impl WorkerLeaseSlots {
     /// Cancels the handlers whose leases are about to expire, since another worker may get their operations then.
     pub(super) fn expire(&mut self, now: Instant) {
         for held in all(&mut self.running, &mut self.waiting) {
-            if held.validity == LeaseValidity::Valid && held.progress.is_expiring(now) {
+            if held.validity == ConsumerLeaseValidity::Valid && held.progress.is_expiring(now) {
                 held.lose(&mut self.log);
             }
         }
@@ -317,7 +318,7 @@ impl WorkerLeaseSlots {
         self.announce_stop();
         self.cancel_all();
         for held in self.running.values_mut() {
-            held.validity = LeaseValidity::Lost;
+            held.validity = ConsumerLeaseValidity::Lost;
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::{
     connection::GrpcConnection,
     error::Error,
     retry::FailedCallOutcome,
-    sequences::{AttemptSessionFields, Sequences},
+    sequences::{Sequences, SessionDeduplicationFields},
 };
 pub use queue::{Content, Queue, Taken, Ticket};
 use sender::BatchSendTask;
@@ -87,7 +87,7 @@ struct SubmissionBatcherState<T: BatchableSubmission> {
     /// The latest of these tasks has not taken its submissions yet.
     is_accumulating: bool,
     queue: Queue<BatchOutcomeSender<T>, T>,
-    session: Option<Arc<SharedSession>>,
+    session: Option<Arc<BatcherDeduplicationSession>>,
     /// Until then, submissions are sent by themselves.
     unbatched_until: Option<Instant>,
     /// The round-trip time of the last message that got a response.
@@ -107,29 +107,29 @@ impl<T: BatchableSubmission> Default for SubmissionBatcherState<T> {
     }
 }
 
-type BatchOutcomeSender<T> = oneshot::Sender<BatchedOutcome<T>>;
+type BatchOutcomeSender<T> = oneshot::Sender<BatchedSubmissionOutcome<T>>;
 
 #[derive(Debug)]
-struct SharedSession {
+struct BatcherDeduplicationSession {
     client_id: String,
     sequences: Mutex<Sequences>,
 }
 
 /// A sequence of the shared session, which ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct SharedSequenceGuard {
-    session: Arc<SharedSession>,
+pub(crate) struct BatcherSessionSequenceGuard {
+    session: Arc<BatcherDeduplicationSession>,
     sequence: u64,
 }
 
 /// The outcome of a submission in a shared message.
-pub(crate) enum BatchedOutcome<T: BatchableSubmission> {
+pub(crate) enum BatchedSubmissionOutcome<T: BatchableSubmission> {
     Final(T::Final),
     /// It was not sent: the caller submits it by itself.
     Unsent,
     /// It was rejected, or its response was lost: the caller submits it again under the same sequence.
     Repeat {
-        sequence: SharedSequenceGuard,
+        sequence: BatcherSessionSequenceGuard,
         earlier: PriorAttemptsOutcome,
     },
 }
@@ -157,17 +157,20 @@ impl Drop for ActiveSubmissionGuard<'_> {
 pub(crate) struct QueuedSubmissionHandle<'a, T: BatchableSubmission> {
     batches: &'a SubmissionBatcher<T>,
     ticket: Ticket,
-    response: oneshot::Receiver<BatchedOutcome<T>>,
+    response: oneshot::Receiver<BatchedSubmissionOutcome<T>>,
 }
 
 impl<T: BatchableSubmission> QueuedSubmissionHandle<'_, T> {
     /// Waits for the outcome until the deadline. Without an outcome, the error says whether the operation may have been appended.
-    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<BatchedOutcome<T>, FailedCallOutcome> {
+    pub(crate) async fn wait(
+        mut self,
+        deadline: Instant,
+    ) -> Result<BatchedSubmissionOutcome<T>, FailedCallOutcome> {
         match tokio::time::timeout_at(deadline.into(), &mut self.response).await {
             Ok(Ok(answer)) => Ok(answer),
             // The task that sends messages has ended with its runtime.
             Ok(Err(_)) if self.is_sent() => Err(FailedCallOutcome::Unknown),
-            Ok(Err(_)) => Ok(BatchedOutcome::Unsent),
+            Ok(Err(_)) => Ok(BatchedSubmissionOutcome::Unsent),
             Err(_) => {
                 // From now on, no message takes the operation.
                 self.response.close();
@@ -187,10 +190,10 @@ impl<T: BatchableSubmission> QueuedSubmissionHandle<'_, T> {
     }
 }
 
-impl SharedSequenceGuard {
+impl BatcherSessionSequenceGuard {
     /// The session fields of an attempt under this sequence.
-    pub(crate) fn stamp(&self) -> AttemptSessionFields {
-        AttemptSessionFields {
+    pub(crate) fn stamp(&self) -> SessionDeduplicationFields {
+        SessionDeduplicationFields {
             client_id: self.session.client_id.clone(),
             sequence: self.sequence,
             acknowledged_through: self.session.sequences().acknowledged_through(),
@@ -198,13 +201,13 @@ impl SharedSequenceGuard {
     }
 }
 
-impl Drop for SharedSequenceGuard {
+impl Drop for BatcherSessionSequenceGuard {
     fn drop(&mut self) {
         self.session.sequences().end(self.sequence);
     }
 }
 
-impl SharedSession {
+impl BatcherDeduplicationSession {
     fn sequences(&self) -> MutexGuard<'_, Sequences> {
         self.sequences.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -266,19 +269,19 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
     }
 
     /// A sequence of the shared session, if it is open.
-    pub(crate) fn sequence(&self) -> Option<SharedSequenceGuard> {
+    pub(crate) fn sequence(&self) -> Option<BatcherSessionSequenceGuard> {
         let session = self.lock().session.clone()?;
         let sequence = session.sequences().begin()?;
-        Some(SharedSequenceGuard { session, sequence })
+        Some(BatcherSessionSequenceGuard { session, sequence })
     }
 
     /// A sequence of the shared session, which is opened if necessary.
-    pub(crate) async fn open_sequence(&self, client: &Client) -> Result<SharedSequenceGuard, Error> {
+    pub(crate) async fn open_sequence(&self, client: &Client) -> Result<BatcherSessionSequenceGuard, Error> {
         loop {
             let session = self.session(client).await?;
             let begun = session.sequences().begin();
             match begun {
-                Some(sequence) => return Ok(SharedSequenceGuard { session, sequence }),
+                Some(sequence) => return Ok(BatcherSessionSequenceGuard { session, sequence }),
                 // The session has no sequence left, because an old submission has no response yet. The next turn opens another session.
                 None => drop(self.lock().session.take_if(|open| Arc::ptr_eq(open, &session))),
             }
@@ -286,7 +289,7 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
     }
 
     /// The shared session. Concurrent callers open it once.
-    async fn session(&self, client: &Client) -> Result<Arc<SharedSession>, Error> {
+    async fn session(&self, client: &Client) -> Result<Arc<BatcherDeduplicationSession>, Error> {
         let open = || self.lock().session.clone();
         if let Some(session) = open() {
             return Ok(session);
@@ -300,7 +303,7 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
             DeduplicationMode::Keys => String::new(),
         };
         let sequences = Mutex::new(Sequences::new(1));
-        let session = Arc::new(SharedSession { client_id, sequences });
+        let session = Arc::new(BatcherDeduplicationSession { client_id, sequences });
         self.lock().session = Some(Arc::clone(&session));
         Ok(session)
     }

@@ -10,8 +10,8 @@ use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Status};
 
 use super::{
-    BatchOutcomeSender, BatchableSubmission, BatchedOutcome, PriorAttemptsOutcome, SharedSequenceGuard,
-    SharedSession, SubmissionBatcher, SubmissionBatcherState,
+    BatchOutcomeSender, BatchableSubmission, BatchedSubmissionOutcome, BatcherDeduplicationSession,
+    BatcherSessionSequenceGuard, PriorAttemptsOutcome, SubmissionBatcher, SubmissionBatcherState,
 };
 use crate::{
     client::{Client, WaitFor},
@@ -56,7 +56,7 @@ struct BatchedRequest<T: BatchableSubmission> {
 }
 
 /// The sequences in a message, and their callers.
-type BatchCallers<T> = Vec<(SharedSequenceGuard, BatchOutcomeSender<T>)>;
+type BatchCallers<T> = Vec<(BatcherSessionSequenceGuard, BatchOutcomeSender<T>)>;
 
 impl<T: BatchableSubmission> BatchSendTask<T> {
     /// The task for another message, if that is needed and allowed. Start it after releasing the state.
@@ -152,12 +152,12 @@ impl<T: BatchableSubmission> BatchSendTask<T> {
         let callers = self.batches.lock().queue.give_back();
         for caller in callers {
             // The caller may have stopped waiting.
-            let _ = caller.send(BatchedOutcome::Unsent);
+            let _ = caller.send(BatchedSubmissionOutcome::Unsent);
         }
     }
 
     /// The shared session, which is opened for the first message.
-    async fn session(&self) -> Option<Arc<SharedSession>> {
+    async fn session(&self) -> Option<Arc<BatcherDeduplicationSession>> {
         let opened = tokio::time::timeout(OPEN_SESSION_TIMEOUT, self.batches.session(&self.client)).await;
         let Ok(Ok(session)) = opened else {
             self.batches.lock().unbatched_until = Some(Instant::now() + UNOPENED_FOR);
@@ -167,7 +167,7 @@ impl<T: BatchableSubmission> BatchSendTask<T> {
     }
 
     /// Takes the submissions for a message.
-    fn take(&self, session: &Arc<SharedSession>) -> (BatchedRequest<T>, BatchCallers<T>) {
+    fn take(&self, session: &Arc<BatcherDeduplicationSession>) -> (BatchedRequest<T>, BatchCallers<T>) {
         let (taken, acknowledged_through) = {
             let mut state = self.batches.lock();
             let mut sequences = session.sequences();
@@ -183,7 +183,7 @@ impl<T: BatchableSubmission> BatchSendTask<T> {
         let bytes = taken.iter().map(|taken| taken.operation.bytes()).sum();
         let mut batch = Vec::with_capacity(taken.len());
         let submissions = taken.into_iter().map(|taken| {
-            let sequence = SharedSequenceGuard {
+            let sequence = BatcherSessionSequenceGuard {
                 session: Arc::clone(session),
                 sequence: taken.sequence,
             };
@@ -217,7 +217,7 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
             Err(earlier) => {
                 for (sequence, caller) in batch {
                     // The caller may have stopped waiting.
-                    let _ = caller.send(BatchedOutcome::Repeat { sequence, earlier });
+                    let _ = caller.send(BatchedSubmissionOutcome::Repeat { sequence, earlier });
                 }
             }
         }
@@ -276,7 +276,7 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
         let mut outcome_of = T::outcomes(response);
         for (sequence, caller) in batch {
             let answer = match outcome_of(sequence.sequence) {
-                Ok(outcome) => BatchedOutcome::Final(outcome),
+                Ok(outcome) => BatchedSubmissionOutcome::Final(outcome),
                 Err(status) => self.refused(sequence, status),
             };
             // The caller may have stopped waiting.
@@ -285,11 +285,15 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
     }
 
     /// The caller submits a rejected operation again, with the usual retries and errors.
-    fn refused(&self, sequence: SharedSequenceGuard, status: Option<Status>) -> BatchedOutcome<T> {
+    fn refused(
+        &self,
+        sequence: BatcherSessionSequenceGuard,
+        status: Option<Status>,
+    ) -> BatchedSubmissionOutcome<T> {
         if status.as_ref().and_then(error::reason_of).as_deref() == Some(reason::SESSION_EXPIRED) {
             // The cluster has evicted the session. This was the first attempt in it.
             self.forget_session();
-            return BatchedOutcome::Unsent;
+            return BatchedSubmissionOutcome::Unsent;
         }
         let earlier = match status {
             Some(status) if error::nothing_appended(&status) => PriorAttemptsOutcome::NotAppended,
@@ -298,7 +302,7 @@ impl<T: BatchableSubmission> SubmissionBatcher<T> {
                 PriorAttemptsOutcome::Committed,
             ),
         };
-        BatchedOutcome::Repeat { sequence, earlier }
+        BatchedSubmissionOutcome::Repeat { sequence, earlier }
     }
 }
 
