@@ -34,14 +34,14 @@ pub(crate) struct GoLoadGenerator {
 
 /// The threads of the load generator. A client that batches gains from one, and a client that is short of CPU time from several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GeneratorThreads {
+pub(crate) enum LoadGeneratorThreads {
     One,
     All,
 }
 
 /// The result of a run.
 #[derive(Debug, Deserialize)]
-pub(crate) struct GeneratorReport {
+pub(crate) struct LoadGeneratorReport {
     /// The number of acknowledged writes, including those of the warm-up.
     #[serde(default)]
     pub(crate) written: u64,
@@ -57,24 +57,24 @@ pub(crate) struct GeneratorReport {
 impl GoLoadGenerator {
     /// Runs on all threads.
     pub(crate) async fn once(&self, servers: &mut BenchServers) -> Result<BenchSample> {
-        Ok(self.run(servers, GeneratorThreads::All).await?.sample())
+        Ok(self.run(servers, LoadGeneratorThreads::All).await?.sample())
     }
 
     pub(crate) async fn run(
         &self,
         servers: &mut BenchServers,
-        threads: GeneratorThreads,
-    ) -> Result<GeneratorReport> {
+        threads: LoadGeneratorThreads,
+    ) -> Result<LoadGeneratorReport> {
         let mut command = Command::new(binary().await?);
         command
             .arg(flag("client", self.client))
             .args(&self.flags)
-            .envs((threads == GeneratorThreads::One).then_some(("GOMAXPROCS", "1")));
-        GeneratorReport::collect(command, servers, &self.members).await
+            .envs((threads == LoadGeneratorThreads::One).then_some(("GOMAXPROCS", "1")));
+        LoadGeneratorReport::collect(command, servers, &self.members).await
     }
 }
 
-impl GeneratorReport {
+impl LoadGeneratorReport {
     /// Runs a load generator with the addresses of these members.
     pub(crate) async fn collect(
         mut generator: Command,

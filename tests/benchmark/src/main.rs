@@ -38,7 +38,7 @@ use crate::cases::{
 #[command(name = "benchmark")]
 enum BenchCommand {
     /// Loads of subjects and conditional appends, next to PostgreSQL and JetStream
-    Commands(commands::CommandBenchArgs),
+    Commands(commands::EventSourcingBenchArgs),
     /// Commits per second, their latency, their disk space, and the CPU time of each role
     Speed(speed::ThroughputBenchArgs),
     /// How reads by subject, memory and restarts depend on the length of a log with --retain-all
@@ -54,13 +54,13 @@ enum BenchCommand {
     /// How fast the executor http delivers a backlog
     Delivery(delivery::DeliveryBenchArgs),
     /// How raftctl deliver compares with the executor http, scales, and treats an endpoint that is down
-    Push(delivery::push::PushBenchArgs),
+    Push(delivery::push::PushDeliveryBenchArgs),
     /// How fast workers of consumers are, and what consumers cost others
     Consumers(consumers::ConsumerBenchArgs),
     /// The memory of timeouts that wait for the delay of a consumer, and how late they arrive
     Timeouts(timeouts::TimeoutBenchArgs),
     /// How soon the outputs of a state machine are committed, and what they cost callers
-    Outputs(outputs::OutputBenchArgs),
+    Outputs(outputs::StateMachineOutputBenchArgs),
     /// The time without commits after the leader is killed
     Failover(failover::FailoverBenchArgs),
     /// Serve a state machine that only answers, at `STATE_MACHINE_LISTEN`

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use processes::{ports::ReservedPorts, reaper::ReaperRegistration};
+use processes::{ports::ReservedPorts, reaper::ProcessGroupCleanupGuard};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
@@ -59,7 +59,7 @@ struct BenchServerProcess {
     child: Child,
     log: PathBuf,
     kill_signal: Signal,
-    _registration: ReaperRegistration,
+    _registration: ProcessGroupCleanupGuard,
 }
 
 impl BenchServerProcess {
@@ -173,7 +173,7 @@ impl BenchServers {
         let child =
             child.with_context(|| format!("cannot start {name}, {}", command.get_program().display()))?;
         self.running.push(BenchServerProcess {
-            _registration: ReaperRegistration::new(child.id()),
+            _registration: ProcessGroupCleanupGuard::new(child.id()),
             name,
             child,
             log,

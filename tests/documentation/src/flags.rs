@@ -23,15 +23,15 @@ pub fn subcommands(path: &str, command: &Command) -> String {
     texts.join("\n")
 }
 
-struct CommandDocSection {
+struct CliCommandDocSection {
     path: String,
     text: String,
     /// The arguments that `text` describes in full.
     items: Vec<String>,
 }
 
-impl CommandDocSection {
-    fn new(path: &str, command: &Command, earlier: &[CommandDocSection]) -> Self {
+impl CliCommandDocSection {
+    fn new(path: &str, command: &Command, earlier: &[CliCommandDocSection]) -> Self {
         let source = earlier
             .iter()
             .filter(|section| section.shared_flags(command) >= SHARED_FLAGS_MIN)
@@ -71,10 +71,10 @@ impl CommandDocSection {
     }
 }
 
-fn add_sections(path: &str, command: &Command, sections: &mut Vec<CommandDocSection>) {
+fn add_sections(path: &str, command: &Command, sections: &mut Vec<CliCommandDocSection>) {
     for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
         let path = format!("{path} {}", subcommand.get_name());
-        let section = CommandDocSection::new(&path, subcommand, sections);
+        let section = CliCommandDocSection::new(&path, subcommand, sections);
         sections.push(section);
         add_sections(&path, subcommand, sections);
     }

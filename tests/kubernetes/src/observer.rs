@@ -3,7 +3,7 @@
 use std::process::{Child, Stdio};
 
 use crate::kube_node_faults::KubeNodeFaultInjector;
-use crate::output_collector::OutputCollector;
+use crate::output_collector::ProcessOutputCollector;
 
 /// A change of the status of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct NodeStatusChange {
 #[derive(Debug)]
 pub struct NodeStatusRecorder {
     child: Child,
-    changes: OutputCollector<NodeStatusChange>,
+    changes: ProcessOutputCollector<NodeStatusChange>,
 }
 
 impl NodeStatusRecorder {
@@ -40,7 +40,7 @@ impl NodeStatusRecorder {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("cannot run {binary}: {error}"));
-        let seen = OutputCollector::default();
+        let seen = ProcessOutputCollector::default();
         seen.collect_from(child.stdout.take(), parse);
         Self { child, changes: seen }
     }

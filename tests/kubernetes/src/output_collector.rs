@@ -6,21 +6,21 @@ use std::thread;
 
 /// The parsed lines so far, of one process or of several. Clones share them.
 #[derive(Debug)]
-pub struct OutputCollector<T>(Arc<Mutex<Vec<T>>>);
+pub struct ProcessOutputCollector<T>(Arc<Mutex<Vec<T>>>);
 
-impl<T> Clone for OutputCollector<T> {
+impl<T> Clone for ProcessOutputCollector<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<T> Default for OutputCollector<T> {
+impl<T> Default for ProcessOutputCollector<T> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<T: Send + 'static> OutputCollector<T> {
+impl<T: Send + 'static> ProcessOutputCollector<T> {
     /// Reads all lines in a thread, and keeps those that `parse` accepts.
     pub fn collect_from(
         &self,

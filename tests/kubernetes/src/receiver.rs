@@ -42,12 +42,12 @@ server.serve_forever()
 
 /// The endpoint, which is removed with its namespace.
 #[derive(Debug)]
-pub struct WebhookReceiverPod<'a> {
+pub struct HttpDeliveryReceiverPod<'a> {
     installed: &'a OperatorInstallation,
     image: String,
 }
 
-impl<'a> WebhookReceiverPod<'a> {
+impl<'a> HttpDeliveryReceiverPod<'a> {
     /// Starts an endpoint that hangs. `image` has `python3` on its PATH.
     ///
     /// # Panics

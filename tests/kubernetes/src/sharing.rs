@@ -11,14 +11,14 @@ pub const CRD_NAME: &str = "raftclusters.raftlog.io";
 pub const CRD_FILE: &str = "--filename=operator/crd.yaml";
 
 static CLUSTER: RwLock<()> = RwLock::new(());
-static USERS: Mutex<SharedCrdUsers> = Mutex::new(SharedCrdUsers {
+static USERS: Mutex<SharedCrdRefCount> = Mutex::new(SharedCrdRefCount {
     count: 0,
     created: false,
 });
 
 /// The tests that use the shared CRD.
 #[derive(Debug)]
-struct SharedCrdUsers {
+struct SharedCrdRefCount {
     count: usize,
     /// Whether the CRD was created for them, so that the last of them deletes it.
     created: bool,

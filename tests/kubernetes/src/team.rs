@@ -17,14 +17,14 @@ const NAME: &str = "hook";
 
 /// The namespace is removed when this is dropped.
 #[derive(Debug)]
-pub struct TeamNamespace {
+pub struct TenantTestNamespace {
     namespace: String,
     secret: String,
 }
 
 /// A request that the endpoint has got.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TeamWebhookRequest {
+pub struct TenantHttpDeliveryRequest {
     /// `taken`, `rejected`, `forged` or `down`.
     pub outcome: String,
     /// When it came.
@@ -40,7 +40,7 @@ pub fn require_library() -> PathBuf {
     requirements::installed("webhook_libraries/python/standardwebhooks")
 }
 
-impl TeamNamespace {
+impl TenantTestNamespace {
     /// Creates the namespace. `letter` makes its signing secret differ from those of other teams.
     pub fn new(installed: &OperatorInstallation, letter: char) -> Self {
         let namespace = format!("{}-{letter}", installed.namespace());
@@ -78,7 +78,7 @@ impl TeamNamespace {
         self.try_kubectl(arguments).unwrap_or_else(|why| panic!("{why}"))
     }
 
-    /// Like [`TeamNamespace::kubectl`], but returns all output if it fails.
+    /// Like [`TenantTestNamespace::kubectl`], but returns all output if it fails.
     pub fn try_kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         try_run(
             "kubectl",
@@ -228,10 +228,10 @@ impl TeamNamespace {
     }
 
     /// All requests to its endpoint, in the order of their arrival.
-    pub fn requests(&self) -> Result<Vec<TeamWebhookRequest>, String> {
+    pub fn requests(&self) -> Result<Vec<TenantHttpDeliveryRequest>, String> {
         let request = |line: &str| {
             let mut words = line.split(' ');
-            Some(TeamWebhookRequest {
+            Some(TenantHttpDeliveryRequest {
                 outcome: words.next()?.to_owned(),
                 at_ms: words.next()?.parse().ok()?,
                 subject: words.next()?.to_owned(),
@@ -262,7 +262,7 @@ impl TeamNamespace {
     }
 }
 
-impl Drop for TeamNamespace {
+impl Drop for TenantTestNamespace {
     fn drop(&mut self) {
         if thread::panicking() {
             for arguments in [

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::history::{WriterAck, longest_gap_ms, violations};
-use crate::output_collector::OutputCollector;
+use crate::output_collector::ProcessOutputCollector;
 use crate::raft_cluster::RaftClusterHandle;
 use crate::toolbox::ToolboxPod;
 use crate::wait::eventually;
@@ -23,8 +23,8 @@ pub struct ToolboxWriteLoad<'a> {
     toolbox: &'a ToolboxPod<'a>,
     cluster: &'a RaftClusterHandle<'a>,
     children: Vec<Child>,
-    acknowledgements: OutputCollector<WriterAck>,
-    errors: OutputCollector<String>,
+    acknowledgements: ProcessOutputCollector<WriterAck>,
+    errors: ProcessOutputCollector<String>,
 }
 
 impl<'a> ToolboxWriteLoad<'a> {
@@ -37,8 +37,8 @@ impl<'a> ToolboxWriteLoad<'a> {
             toolbox,
             cluster,
             children: Vec::new(),
-            acknowledgements: OutputCollector::default(),
-            errors: OutputCollector::default(),
+            acknowledgements: ProcessOutputCollector::default(),
+            errors: ProcessOutputCollector::default(),
         };
         for client in 1..=CLIENTS {
             let mut child = writer

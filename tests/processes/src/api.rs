@@ -1,7 +1,7 @@
 //! gRPC calls with the generated clients, without retries, so that a test sees each response of the server.
 
 use crate::address::ServiceAddress;
-use crate::history::OperationInLog;
+use crate::history::ObservedReplicatorOperation;
 use crate::wait::eventually;
 use bytes::Bytes;
 use raftlog_proto::error::reason_of;
@@ -136,7 +136,7 @@ pub fn operation_log(at: impl Into<ServiceAddress>) -> OperationLogClient<Channe
 ///
 /// # Errors
 /// Any other error of the server.
-pub async fn read_log(at: impl Into<ServiceAddress>) -> Result<Vec<OperationInLog>, Status> {
+pub async fn read_log(at: impl Into<ServiceAddress>) -> Result<Vec<ObservedReplicatorOperation>, Status> {
     let mut client = operation_log(at);
     eventually("a leader to confirm a read", async || {
         match read_from(&mut client, 1).await {
@@ -153,7 +153,9 @@ pub async fn read_log(at: impl Into<ServiceAddress>) -> Result<Vec<OperationInLo
 ///
 /// # Errors
 /// The server's error, also if the replicator drops operations between the two calls.
-pub async fn read_retained(at: impl Into<ServiceAddress>) -> Result<Vec<OperationInLog>, Status> {
+pub async fn read_retained(
+    at: impl Into<ServiceAddress>,
+) -> Result<Vec<ObservedReplicatorOperation>, Status> {
     let mut client = operation_log(at);
     let status = call(client.get_log_status(GetLogStatusRequest::default())).await?;
     read_from(&mut client, status.first_index.max(1)).await
@@ -166,7 +168,7 @@ pub async fn read_retained(at: impl Into<ServiceAddress>) -> Result<Vec<Operatio
 pub async fn read_from(
     client: &mut OperationLogClient<Channel>,
     from_index: u64,
-) -> Result<Vec<OperationInLog>, Status> {
+) -> Result<Vec<ObservedReplicatorOperation>, Status> {
     let request = ReadRequest {
         from_index,
         ..ReadRequest::default()
@@ -175,7 +177,7 @@ pub async fn read_from(
     let mut log = Vec::new();
     while let Some(message) = stream.message().await? {
         let operations = message.operations.into_iter();
-        log.extend(operations.map(|operation| OperationInLog {
+        log.extend(operations.map(|operation| ObservedReplicatorOperation {
             index: operation.index,
             term: operation.term,
             data: operation.data,

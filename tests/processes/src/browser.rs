@@ -1,6 +1,6 @@
 //! Drives a headless Chromium, which shows a page as users see it.
 
-use crate::reaper::ReaperRegistration;
+use crate::reaper::ProcessGroupCleanupGuard;
 use crate::wait::WAIT_TIMEOUT;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -40,7 +40,7 @@ pub struct HeadlessBrowser {
     page: Option<String>,
     group: Pid,
     _child: Child,
-    _registration: ReaperRegistration,
+    _registration: ProcessGroupCleanupGuard,
     _profile: TempDir,
 }
 
@@ -86,7 +86,7 @@ impl HeadlessBrowser {
             page: None,
             group: Pid::from_raw(id.cast_signed()).expect("process IDs are not 0"),
             _child: child,
-            _registration: ReaperRegistration::new(id),
+            _registration: ProcessGroupCleanupGuard::new(id),
             _profile: profile,
         };
         let target = browser

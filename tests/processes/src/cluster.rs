@@ -4,9 +4,9 @@ use crate::address::ServiceAddress;
 use crate::api;
 use crate::binaries;
 use crate::executed_lines;
-use crate::history::{self, AckedOperation, OperationInLog};
+use crate::history::{self, AckedOperation, ObservedReplicatorOperation};
 use crate::http::{self, HttpProbeResponse};
-use crate::linearizability::{self, ClientHistory};
+use crate::linearizability::{self, LinearizabilityHistory};
 use crate::load::WriteWorkload;
 use crate::permit::TestClusterPermit;
 use crate::ports::{BLOCK, ReservedPorts};
@@ -37,12 +37,12 @@ pub struct TestClusterConfig {
     /// Directories for the data of a node and its replicator, by node number, if they are not in the cluster's directory.
     pub volumes: BTreeMap<u32, PathBuf>,
     /// Hosts of nodes and their replicators, by node number.
-    pub hosts: BTreeMap<u32, NamespaceHost>,
+    pub hosts: BTreeMap<u32, LinuxNamespaceHost>,
 }
 
 /// A host, which is a set of namespaces of this kernel.
 #[derive(Debug, Clone)]
-pub struct NamespaceHost {
+pub struct LinuxNamespaceHost {
     /// Address for clients.
     pub address: Ipv4Addr,
     /// Address for its peers.
@@ -163,7 +163,7 @@ impl RestartableProcess {
 
     /// Runs the process on a host.
     #[must_use]
-    pub fn on(mut self, host: Option<&NamespaceHost>) -> Self {
+    pub fn on(mut self, host: Option<&LinuxNamespaceHost>) -> Self {
         self.launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
         self
     }
@@ -761,21 +761,21 @@ impl TestCluster {
     }
 
     /// Waits until these replicators have executed all committed operations, and returns their logs.
-    pub async fn settled_logs(&self, nodes: &[u32]) -> BTreeMap<u32, Vec<OperationInLog>> {
+    pub async fn settled_logs(&self, nodes: &[u32]) -> BTreeMap<u32, Vec<ObservedReplicatorOperation>> {
         self.settled(nodes, api::read_log).await
     }
 
     /// Like [`TestCluster::settled_logs`] for all replicators, whose logs may begin after operation 1: a replicator drops its
     /// history when its disk is small or full.
-    pub async fn retained_logs(&self) -> BTreeMap<u32, Vec<OperationInLog>> {
+    pub async fn retained_logs(&self) -> BTreeMap<u32, Vec<ObservedReplicatorOperation>> {
         self.settled(&self.numbers(), api::read_retained).await
     }
 
-    async fn settled<F: Future<Output = Result<Vec<OperationInLog>, Status>>>(
+    async fn settled<F: Future<Output = Result<Vec<ObservedReplicatorOperation>, Status>>>(
         &self,
         nodes: &[u32],
         read: impl Fn(ServiceAddress) -> F,
-    ) -> BTreeMap<u32, Vec<OperationInLog>> {
+    ) -> BTreeMap<u32, Vec<ObservedReplicatorOperation>> {
         eventually(
             &format!("the replicators of nodes {nodes:?} to execute all committed operations"),
             async || {
@@ -815,7 +815,10 @@ impl TestCluster {
     ///
     /// # Panics
     /// At a violation.
-    pub async fn check_history(&mut self, acknowledged: &[AckedOperation]) -> Vec<OperationInLog> {
+    pub async fn check_history(
+        &mut self,
+        acknowledged: &[AckedOperation],
+    ) -> Vec<ObservedReplicatorOperation> {
         let logs = self.settled_logs(&self.numbers()).await;
         if let Err(violation) = history::check(acknowledged, &logs) {
             panic!("{violation:#?}");
@@ -827,7 +830,10 @@ impl TestCluster {
     ///
     /// # Panics
     /// At a violation.
-    pub async fn check_linearizability(&mut self, history: &ClientHistory) -> Vec<OperationInLog> {
+    pub async fn check_linearizability(
+        &mut self,
+        history: &LinearizabilityHistory,
+    ) -> Vec<ObservedReplicatorOperation> {
         let logs = self.settled_logs(&self.numbers()).await;
         if let Err(violation) = linearizability::check(history, &logs) {
             panic!("{violation:#?}");
@@ -835,7 +841,10 @@ impl TestCluster {
         self.check_outputs(logs).await
     }
 
-    async fn check_outputs(&self, logs: BTreeMap<u32, Vec<OperationInLog>>) -> Vec<OperationInLog> {
+    async fn check_outputs(
+        &self,
+        logs: BTreeMap<u32, Vec<ObservedReplicatorOperation>>,
+    ) -> Vec<ObservedReplicatorOperation> {
         for (node, log) in &logs {
             self.check_output(*node, log).await;
         }
@@ -843,7 +852,7 @@ impl TestCluster {
     }
 
     /// Waits for the last lines, which may still be in the pipe. Every other violation fails immediately.
-    async fn check_output(&self, node: u32, log: &[OperationInLog]) {
+    async fn check_output(&self, node: u32, log: &[ObservedReplicatorOperation]) {
         let program = self
             .replicators
             .get(&node)
@@ -852,7 +861,7 @@ impl TestCluster {
             &format!("replicator {node} to print all executed operations"),
             async || match executed_lines::check(node, &program.outputs(), log) {
                 Ok(()) => Ok(()),
-                Err(unfinished @ executed_lines::ExecutionLineViolation::Unfinished { .. }) => {
+                Err(unfinished @ executed_lines::ReplicatorStdoutViolation::Unfinished { .. }) => {
                     Err(format!("{unfinished:?}"))
                 }
                 Err(violation) => panic!("replicator {node}: {violation:?}"),
@@ -887,7 +896,7 @@ fn node_program(
     node: u32,
     membership: [&str; 2],
     location: &Path,
-    host: Option<&NamespaceHost>,
+    host: Option<&LinuxNamespaceHost>,
     more: &[String],
 ) -> RestartableProcess {
     let mut flags = vec!["--id".into(), node.to_string()];
@@ -908,7 +917,7 @@ fn replicator_program(
     ports: &ReservedPorts,
     node: u32,
     location: &Path,
-    host: Option<&NamespaceHost>,
+    host: Option<&LinuxNamespaceHost>,
     more: &[String],
 ) -> RestartableProcess {
     let mut flags = vec![
@@ -929,13 +938,13 @@ fn replicator_program(
     RestartableProcess::new(name, "raft-replicator", directory, flags).on(host)
 }
 
-fn reached_by_peers(host: Option<&NamespaceHost>, port: u16) -> String {
+fn reached_by_peers(host: Option<&LinuxNamespaceHost>, port: u16) -> String {
     let address = host.map_or(Ipv4Addr::LOCALHOST, |host| host.peer_address);
     format!("{address}:{port}")
 }
 
 /// On a separate host, which only tests can reach, processes listen on all interfaces.
-fn listen(host: Option<&NamespaceHost>, port: u16) -> String {
+fn listen(host: Option<&LinuxNamespaceHost>, port: u16) -> String {
     let address = host.map_or(Ipv4Addr::LOCALHOST, |_| Ipv4Addr::UNSPECIFIED);
     format!("{address}:{port}")
 }

@@ -2,7 +2,7 @@
 
 use crate::binaries;
 use crate::process::{self, FinishedProcess, TestProcess};
-use crate::reaper::ReaperRegistration;
+use crate::reaper::ProcessGroupCleanupGuard;
 use crate::wait::eventually;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub struct RunningContainer {
     pub client: TestProcess,
     /// The process ID of the container's first process on the host.
     pub id: i32,
-    _registrations: [ReaperRegistration; 2],
+    _registrations: [ProcessGroupCleanupGuard; 2],
 }
 
 impl TestContainerd {
@@ -151,7 +151,8 @@ impl TestContainerd {
             text.trim().parse::<i32>().map_err(|error| error.to_string())
         })
         .await;
-        let group = |id: i32| ReaperRegistration::new(u32::try_from(id).expect("process IDs are positive"));
+        let group =
+            |id: i32| ProcessGroupCleanupGuard::new(u32::try_from(id).expect("process IDs are positive"));
         RunningContainer {
             client,
             id,

@@ -1,10 +1,10 @@
 //! Checks the execution lines of a replicator in all its runs against the log.
 
-use crate::history::OperationInLog;
+use crate::history::ObservedReplicatorOperation;
 
 /// A violation in the output of a replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExecutionLineViolation {
+pub enum ReplicatorStdoutViolation {
     /// The indexes within a run have a gap or a repeat.
     NotContiguous {
         /// The number of the run, from 0.
@@ -44,7 +44,11 @@ pub enum ExecutionLineViolation {
 ///
 /// # Errors
 /// The first violation.
-pub fn check(node: u32, runs: &[Vec<String>], log: &[OperationInLog]) -> Result<(), ExecutionLineViolation> {
+pub fn check(
+    node: u32,
+    runs: &[Vec<String>],
+    log: &[ObservedReplicatorOperation],
+) -> Result<(), ReplicatorStdoutViolation> {
     let mut lowest = 1;
     let mut highest = 1;
     for (run, lines) in runs.iter().enumerate() {
@@ -55,7 +59,7 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[OperationInLog]) -> Result<
             };
             if expected.is_none() {
                 if !(lowest..=highest).contains(&index) {
-                    return Err(ExecutionLineViolation::BadStart {
+                    return Err(ReplicatorStdoutViolation::BadStart {
                         run,
                         found: index,
                         lowest,
@@ -66,7 +70,7 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[OperationInLog]) -> Result<
             }
             let due = *expected.get_or_insert(index);
             if index != due {
-                return Err(ExecutionLineViolation::NotContiguous {
+                return Err(ReplicatorStdoutViolation::NotContiguous {
                     run,
                     expected: due,
                     line: line.clone(),
@@ -82,7 +86,7 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[OperationInLog]) -> Result<
     if last == expected {
         Ok(())
     } else {
-        Err(ExecutionLineViolation::Unfinished { last, expected })
+        Err(ReplicatorStdoutViolation::Unfinished { last, expected })
     }
 }
 
@@ -96,8 +100,8 @@ fn check_operation(
     node: u32,
     index: u64,
     line: &str,
-    log: &[OperationInLog],
-) -> Result<(), ExecutionLineViolation> {
+    log: &[ObservedReplicatorOperation],
+) -> Result<(), ReplicatorStdoutViolation> {
     let position = usize::try_from(index).ok().and_then(|index| index.checked_sub(1));
     let logged = position.and_then(|position| log.get(position));
     let told = logged.map(|logged| {
@@ -109,7 +113,7 @@ fn check_operation(
     if told.as_deref() == Some(line) {
         Ok(())
     } else {
-        Err(ExecutionLineViolation::WrongOperation(line.to_owned()))
+        Err(ReplicatorStdoutViolation::WrongOperation(line.to_owned()))
     }
 }
 
@@ -118,9 +122,9 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn log(length: u64) -> Vec<OperationInLog> {
+    fn log(length: u64) -> Vec<ObservedReplicatorOperation> {
         (1..=length)
-            .map(|index| OperationInLog {
+            .map(|index| ObservedReplicatorOperation {
                 index,
                 term: 1,
                 data: Bytes::from(format!("op-{index}")),
@@ -135,7 +139,7 @@ mod tests {
         lines
     }
 
-    fn check_runs(runs: &[&[u64]], length: u64) -> Result<(), ExecutionLineViolation> {
+    fn check_runs(runs: &[&[u64]], length: u64) -> Result<(), ReplicatorStdoutViolation> {
         let runs: Vec<Vec<String>> = runs.iter().map(|indexes| run(indexes)).collect();
         check(2, &runs, &log(length))
     }
@@ -163,7 +167,7 @@ mod tests {
             let line = format!("Node 2 executes op=op-{0} at index={0}", bad[1]);
             assert_eq!(
                 found,
-                Err(ExecutionLineViolation::NotContiguous {
+                Err(ReplicatorStdoutViolation::NotContiguous {
                     run: 0,
                     expected: 2,
                     line
@@ -175,7 +179,7 @@ mod tests {
     #[test]
     fn a_run_with_a_wrong_first_index_is_found() {
         let bad = |run, found, lowest, highest| {
-            Err(ExecutionLineViolation::BadStart {
+            Err(ReplicatorStdoutViolation::BadStart {
                 run,
                 found,
                 lowest,
@@ -193,11 +197,11 @@ mod tests {
     fn a_line_that_differs_from_the_log_is_found() {
         let line = "Node 2 executes op=other at index=1".to_owned();
         let found = check(2, &[vec![line.clone()]], &log(1));
-        assert_eq!(found, Err(ExecutionLineViolation::WrongOperation(line)));
+        assert_eq!(found, Err(ReplicatorStdoutViolation::WrongOperation(line)));
         let beyond = check_runs(&[&[1, 2]], 1);
         assert_eq!(
             beyond,
-            Err(ExecutionLineViolation::WrongOperation(
+            Err(ReplicatorStdoutViolation::WrongOperation(
                 "Node 2 executes op=op-2 at index=2".into()
             ))
         );
@@ -207,7 +211,7 @@ mod tests {
     fn missing_last_lines_are_found() {
         assert_eq!(
             check_runs(&[&[1, 2]], 3),
-            Err(ExecutionLineViolation::Unfinished { last: 2, expected: 3 })
+            Err(ReplicatorStdoutViolation::Unfinished { last: 2, expected: 3 })
         );
     }
 
@@ -216,7 +220,7 @@ mod tests {
         let lines = vec!["Node 1 executes op=op-1 at index=1".to_owned()];
         assert_eq!(
             check(2, &[lines], &log(1)),
-            Err(ExecutionLineViolation::Unfinished { last: 0, expected: 1 })
+            Err(ReplicatorStdoutViolation::Unfinished { last: 0, expected: 1 })
         );
     }
 }

@@ -1,6 +1,6 @@
 //! Checks the acknowledgements of clients against the logs of replicators.
 
-use crate::real_time::{self, RealTimeInterval};
+use crate::real_time::{self, LinearizabilityEventInterval};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub struct IndeterminateOperation {
 
 /// An operation in a replicator's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationInLog {
+pub struct ObservedReplicatorOperation {
     /// Operation index.
     pub index: u64,
     /// Term of the entry.
@@ -102,7 +102,7 @@ pub enum LogSafetyViolation {
 /// Without a log to check.
 pub fn check(
     acknowledged: &[AckedOperation],
-    logs: &BTreeMap<u32, Vec<OperationInLog>>,
+    logs: &BTreeMap<u32, Vec<ObservedReplicatorOperation>>,
 ) -> Result<(), LogSafetyViolation> {
     logs.iter()
         .try_for_each(|(&replicator, log)| check_contiguous(replicator, log))?;
@@ -117,7 +117,7 @@ pub fn check(
     check_real_time_order(acknowledged)
 }
 
-fn check_contiguous(replicator: u32, log: &[OperationInLog]) -> Result<(), LogSafetyViolation> {
+fn check_contiguous(replicator: u32, log: &[ObservedReplicatorOperation]) -> Result<(), LogSafetyViolation> {
     let mut term = 0;
     for (expected, logged) in (1..).zip(log) {
         if logged.index != expected {
@@ -138,7 +138,7 @@ fn check_contiguous(replicator: u32, log: &[OperationInLog]) -> Result<(), LogSa
     Ok(())
 }
 
-fn check_equal(logs: &BTreeMap<u32, Vec<OperationInLog>>) -> Result<(), LogSafetyViolation> {
+fn check_equal(logs: &BTreeMap<u32, Vec<ObservedReplicatorOperation>>) -> Result<(), LogSafetyViolation> {
     let mut logs = logs.iter();
     let Some((&one, reference)) = logs.next() else {
         return Ok(());
@@ -156,7 +156,7 @@ fn check_equal(logs: &BTreeMap<u32, Vec<OperationInLog>>) -> Result<(), LogSafet
     Ok(())
 }
 
-fn check_no_operation_twice(log: &[OperationInLog]) -> Result<(), LogSafetyViolation> {
+fn check_no_operation_twice(log: &[ObservedReplicatorOperation]) -> Result<(), LogSafetyViolation> {
     let mut seen = BTreeMap::new();
     for logged in log {
         if let Some(first) = seen.insert(&logged.data, logged.index) {
@@ -171,7 +171,7 @@ fn check_no_operation_twice(log: &[OperationInLog]) -> Result<(), LogSafetyViola
 
 fn check_acknowledged(
     acknowledged: &[AckedOperation],
-    log: &[OperationInLog],
+    log: &[ObservedReplicatorOperation],
 ) -> Result<(), LogSafetyViolation> {
     let by_index: BTreeMap<u64, &Bytes> = log.iter().map(|logged| (logged.index, &logged.data)).collect();
     let lost = acknowledged
@@ -199,15 +199,16 @@ fn check_acked_at_one_index(acknowledged: &[AckedOperation]) -> Result<(), LogSa
 }
 
 fn check_real_time_order(acknowledged: &[AckedOperation]) -> Result<(), LogSafetyViolation> {
-    let spans: Vec<RealTimeInterval<&AckedOperation>> = acknowledged.iter().map(appended).collect();
+    let spans: Vec<LinearizabilityEventInterval<&AckedOperation>> =
+        acknowledged.iter().map(appended).collect();
     real_time::check(&spans).map_err(|(earlier, later)| LogSafetyViolation::OutOfRealTimeOrder {
         earlier: Box::new((*earlier).clone()),
         later: Box::new((*later).clone()),
     })
 }
 
-fn appended(response: &AckedOperation) -> RealTimeInterval<&AckedOperation> {
-    RealTimeInterval {
+fn appended(response: &AckedOperation) -> LinearizabilityEventInterval<&AckedOperation> {
+    LinearizabilityEventInterval {
         event: response,
         began: Some(response.submitted_micros),
         ended: Some(response.acknowledged_micros),
@@ -219,8 +220,8 @@ fn appended(response: &AckedOperation) -> RealTimeInterval<&AckedOperation> {
 mod tests {
     use super::*;
 
-    fn logged(index: u64, term: u64, data: &'static str) -> OperationInLog {
-        OperationInLog {
+    fn logged(index: u64, term: u64, data: &'static str) -> ObservedReplicatorOperation {
+        ObservedReplicatorOperation {
             index,
             term,
             data: Bytes::from_static(data.as_bytes()),
@@ -240,15 +241,18 @@ mod tests {
         }
     }
 
-    fn good_log() -> Vec<OperationInLog> {
+    fn good_log() -> Vec<ObservedReplicatorOperation> {
         vec![logged(1, 1, "a"), logged(2, 1, "b"), logged(3, 4, "c")]
     }
 
-    fn on_two(one: Vec<OperationInLog>, other: Vec<OperationInLog>) -> BTreeMap<u32, Vec<OperationInLog>> {
+    fn on_two(
+        one: Vec<ObservedReplicatorOperation>,
+        other: Vec<ObservedReplicatorOperation>,
+    ) -> BTreeMap<u32, Vec<ObservedReplicatorOperation>> {
         BTreeMap::from([(1, one), (2, other)])
     }
 
-    fn violation(acknowledged: &[AckedOperation], log: &[OperationInLog]) -> LogSafetyViolation {
+    fn violation(acknowledged: &[AckedOperation], log: &[ObservedReplicatorOperation]) -> LogSafetyViolation {
         check(acknowledged, &on_two(log.to_vec(), log.to_vec())).expect_err("a bad history passed")
     }
 

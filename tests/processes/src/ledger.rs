@@ -3,7 +3,7 @@
 
 use crate::binaries;
 use crate::history::{AckedOperation, IndeterminateOperation};
-use crate::load::CommandGenerator;
+use crate::load::StateMachineCommandGenerator;
 use bytes::Bytes;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -33,7 +33,7 @@ pub fn account(number: u64) -> String {
 #[derive(Debug, Clone, Copy)]
 pub struct LedgerTransferGenerator;
 
-impl CommandGenerator for LedgerTransferGenerator {
+impl StateMachineCommandGenerator for LedgerTransferGenerator {
     fn next(&mut self, client: &str, sequence: u64, random: &mut ChaCha8Rng) -> Bytes {
         let from = random.random_range(0..ACCOUNTS);
         let to = (from + random.random_range(1..ACCOUNTS)) % ACCOUNTS;

@@ -3,14 +3,14 @@
 //! The log gives the order of all operations, so no order has to be searched. The check is whether this order explains
 //! every response, and whether it agrees with the clock.
 
-use crate::history::{self, AckedOperation, IndeterminateOperation, OperationInLog};
-use crate::real_time::{self, RealTimeInterval, append_position, read_position};
+use crate::history::{self, AckedOperation, IndeterminateOperation, ObservedReplicatorOperation};
+use crate::real_time::{self, LinearizabilityEventInterval, append_position, read_position};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Observations of clients. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, Default)]
-pub struct ClientHistory {
+pub struct LinearizabilityHistory {
     /// Acknowledged operations.
     pub acknowledged: Vec<AckedOperation>,
     /// Operations without a response. Together with the acknowledged operations, these are all submissions.
@@ -29,7 +29,7 @@ pub struct ObservedRead {
     /// The first index.
     pub from_index: u64,
     /// The operations in the response.
-    pub operations: Vec<OperationInLog>,
+    pub operations: Vec<ObservedReplicatorOperation>,
     /// When the read began.
     pub began_micros: u64,
     /// When the response was complete.
@@ -61,7 +61,7 @@ pub enum LinearizabilityViolation {
     /// The acknowledgements contradict the logs.
     Log(history::LogSafetyViolation),
     /// The log contains an operation that was not submitted.
-    NotSubmitted(OperationInLog),
+    NotSubmitted(ObservedReplicatorOperation),
     /// A read differs from the log.
     WrongRead {
         /// The first different index.
@@ -78,15 +78,15 @@ pub enum LinearizabilityViolation {
     /// An event that began after the end of another event is ahead of it in the log.
     OutOfRealTimeOrder {
         /// The event that ended first.
-        earlier: Box<ClientObservation>,
+        earlier: Box<LinearizabilityEvent>,
         /// The event that began after that.
-        later: Box<ClientObservation>,
+        later: Box<LinearizabilityEvent>,
     },
 }
 
 /// An event in real-time order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientObservation {
+pub enum LinearizabilityEvent {
     /// An acknowledged operation.
     Acknowledged(AckedOperation),
     /// An operation without a response that is in the log.
@@ -97,22 +97,22 @@ pub enum ClientObservation {
     Status(ObservedNodeStatus),
 }
 
-/// A borrowed [`ClientObservation`].
+/// A borrowed [`LinearizabilityEvent`].
 #[derive(Debug, Clone, Copy)]
-enum ClientObservationRef<'a> {
+enum LinearizabilityEventRef<'a> {
     Acknowledged(&'a AckedOperation),
     Indeterminate(&'a IndeterminateOperation),
     Read(&'a ObservedRead),
     Status(&'a ObservedNodeStatus),
 }
 
-impl ClientObservationRef<'_> {
-    fn to_observation(self) -> ClientObservation {
+impl LinearizabilityEventRef<'_> {
+    fn to_observation(self) -> LinearizabilityEvent {
         match self {
-            Self::Acknowledged(it) => ClientObservation::Acknowledged(it.clone()),
-            Self::Indeterminate(it) => ClientObservation::Indeterminate(it.clone()),
-            Self::Read(it) => ClientObservation::Read(it.clone()),
-            Self::Status(it) => ClientObservation::Status(it.clone()),
+            Self::Acknowledged(it) => LinearizabilityEvent::Acknowledged(it.clone()),
+            Self::Indeterminate(it) => LinearizabilityEvent::Indeterminate(it.clone()),
+            Self::Read(it) => LinearizabilityEvent::Read(it.clone()),
+            Self::Status(it) => LinearizabilityEvent::Status(it.clone()),
         }
     }
 }
@@ -127,8 +127,8 @@ impl ClientObservationRef<'_> {
 /// # Panics
 /// Without a log to check.
 pub fn check(
-    history: &ClientHistory,
-    logs: &BTreeMap<u32, Vec<OperationInLog>>,
+    history: &LinearizabilityHistory,
+    logs: &BTreeMap<u32, Vec<ObservedReplicatorOperation>>,
 ) -> Result<(), LinearizabilityViolation> {
     history::check(&history.acknowledged, logs).map_err(LinearizabilityViolation::Log)?;
     let log = logs
@@ -141,7 +141,10 @@ pub fn check(
     check_real_time_order(history, log)
 }
 
-fn check_submitted(history: &ClientHistory, log: &[OperationInLog]) -> Result<(), LinearizabilityViolation> {
+fn check_submitted(
+    history: &LinearizabilityHistory,
+    log: &[ObservedReplicatorOperation],
+) -> Result<(), LinearizabilityViolation> {
     let acknowledged = history.acknowledged.iter().map(|response| &response.data);
     let unanswered = history.indeterminate.iter().map(|operation| &operation.data);
     let submitted: BTreeSet<&Bytes> = acknowledged.chain(unanswered).collect();
@@ -151,7 +154,10 @@ fn check_submitted(history: &ClientHistory, log: &[OperationInLog]) -> Result<()
     })
 }
 
-fn check_read(read: &ObservedRead, log: &[OperationInLog]) -> Result<(), LinearizabilityViolation> {
+fn check_read(
+    read: &ObservedRead,
+    log: &[ObservedReplicatorOperation],
+) -> Result<(), LinearizabilityViolation> {
     for (index, operation) in (read.from_index..).zip(&read.operations) {
         if logged_at(log, index) != Some(operation) {
             return Err(LinearizabilityViolation::WrongRead {
@@ -163,14 +169,14 @@ fn check_read(read: &ObservedRead, log: &[OperationInLog]) -> Result<(), Lineari
     Ok(())
 }
 
-fn logged_at(log: &[OperationInLog], index: u64) -> Option<&OperationInLog> {
+fn logged_at(log: &[ObservedReplicatorOperation], index: u64) -> Option<&ObservedReplicatorOperation> {
     let position = usize::try_from(index.checked_sub(1)?).ok()?;
     log.get(position)
 }
 
 fn check_statuses(
     views: &[ObservedNodeStatus],
-    log: &[OperationInLog],
+    log: &[ObservedReplicatorOperation],
 ) -> Result<(), LinearizabilityViolation> {
     let last = log.last().map_or(0, |logged| logged.index);
     if let Some(view) = views.iter().find(|view| view.commit_index > last) {
@@ -194,8 +200,8 @@ fn check_statuses(
 
 fn check_terms(member: u64, views: &[ObservedNodeStatus]) -> Result<(), LinearizabilityViolation> {
     let of_member = views.iter().filter(|view| view.member == member);
-    let spans: Vec<RealTimeInterval<&ObservedNodeStatus>> = of_member
-        .map(|view| RealTimeInterval {
+    let spans: Vec<LinearizabilityEventInterval<&ObservedNodeStatus>> = of_member
+        .map(|view| LinearizabilityEventInterval {
             event: view,
             began: Some(view.began_micros),
             ended: Some(view.ended_micros),
@@ -208,38 +214,41 @@ fn check_terms(member: u64, views: &[ObservedNodeStatus]) -> Result<(), Lineariz
 }
 
 fn check_real_time_order(
-    history: &ClientHistory,
-    log: &[OperationInLog],
+    history: &LinearizabilityHistory,
+    log: &[ObservedReplicatorOperation],
 ) -> Result<(), LinearizabilityViolation> {
     let indexes: BTreeMap<&Bytes, u64> = log.iter().map(|logged| (&logged.data, logged.index)).collect();
-    let acknowledged = history.acknowledged.iter().map(|response| RealTimeInterval {
-        event: ClientObservationRef::Acknowledged(response),
-        began: Some(response.submitted_micros),
-        ended: Some(response.acknowledged_micros),
-        position: append_position(response.index),
-    });
+    let acknowledged = history
+        .acknowledged
+        .iter()
+        .map(|response| LinearizabilityEventInterval {
+            event: LinearizabilityEventRef::Acknowledged(response),
+            began: Some(response.submitted_micros),
+            ended: Some(response.acknowledged_micros),
+            position: append_position(response.index),
+        });
     let unanswered = history.indeterminate.iter().filter_map(|operation| {
-        Some(RealTimeInterval {
-            event: ClientObservationRef::Indeterminate(operation),
+        Some(LinearizabilityEventInterval {
+            event: LinearizabilityEventRef::Indeterminate(operation),
             began: Some(operation.submitted_micros),
             ended: None,
             position: append_position(*indexes.get(&operation.data)?),
         })
     });
-    let reads = history.reads.iter().map(|read| RealTimeInterval {
-        event: ClientObservationRef::Read(read),
+    let reads = history.reads.iter().map(|read| LinearizabilityEventInterval {
+        event: LinearizabilityEventRef::Read(read),
         began: Some(read.began_micros),
         ended: Some(read.ended_micros),
         position: read_position(last_read(read)),
     });
     // A node may lag behind without limit, but operations up to its commit index are committed.
-    let views = history.statuses.iter().map(|view| RealTimeInterval {
-        event: ClientObservationRef::Status(view),
+    let views = history.statuses.iter().map(|view| LinearizabilityEventInterval {
+        event: LinearizabilityEventRef::Status(view),
         began: None,
         ended: Some(view.ended_micros),
         position: read_position(view.commit_index),
     });
-    let spans: Vec<RealTimeInterval<ClientObservationRef>> =
+    let spans: Vec<LinearizabilityEventInterval<LinearizabilityEventRef>> =
         acknowledged.chain(unanswered).chain(reads).chain(views).collect();
     real_time::check(&spans).map_err(|(earlier, later)| LinearizabilityViolation::OutOfRealTimeOrder {
         earlier: Box::new(earlier.to_observation()),
@@ -258,15 +267,15 @@ fn last_read(read: &ObservedRead) -> u64 {
 mod tests {
     use super::*;
 
-    fn logged(index: u64, data: &'static str) -> OperationInLog {
-        OperationInLog {
+    fn logged(index: u64, data: &'static str) -> ObservedReplicatorOperation {
+        ObservedReplicatorOperation {
             index,
             term: 1,
             data: Bytes::from_static(data.as_bytes()),
         }
     }
 
-    fn log() -> Vec<OperationInLog> {
+    fn log() -> Vec<ObservedReplicatorOperation> {
         vec![logged(1, "a"), logged(2, "b"), logged(3, "c")]
     }
 
@@ -289,7 +298,11 @@ mod tests {
         }
     }
 
-    fn read(from_index: u64, operations: Vec<OperationInLog>, times: (u64, u64)) -> ObservedRead {
+    fn read(
+        from_index: u64,
+        operations: Vec<ObservedReplicatorOperation>,
+        times: (u64, u64),
+    ) -> ObservedRead {
         ObservedRead {
             replicator: 1,
             from_index,
@@ -312,8 +325,8 @@ mod tests {
     }
 
     /// "a" and "c" are acknowledged. "b" and "z" have no response, and "b" is in the log.
-    fn good() -> ClientHistory {
-        ClientHistory {
+    fn good() -> LinearizabilityHistory {
+        LinearizabilityHistory {
             acknowledged: vec![acknowledged("a", 1, (0, 10)), acknowledged("c", 3, (20, 30))],
             indeterminate: vec![indeterminate("b", 5), indeterminate("z", 5)],
             reads: vec![],
@@ -321,13 +334,13 @@ mod tests {
         }
     }
 
-    fn violation(change: impl FnOnce(&mut ClientHistory)) -> LinearizabilityViolation {
+    fn violation(change: impl FnOnce(&mut LinearizabilityHistory)) -> LinearizabilityViolation {
         let mut history = good();
         change(&mut history);
         check(&history, &BTreeMap::from([(1, log())])).expect_err("a bad history passed")
     }
 
-    fn passes(change: impl FnOnce(&mut ClientHistory)) {
+    fn passes(change: impl FnOnce(&mut LinearizabilityHistory)) {
         let mut history = good();
         change(&mut history);
         assert_eq!(check(&history, &BTreeMap::from([(1, log())])), Ok(()));
@@ -354,7 +367,7 @@ mod tests {
             ];
         });
         assert_eq!(
-            check(&ClientHistory::default(), &BTreeMap::from([(1, vec![])])),
+            check(&LinearizabilityHistory::default(), &BTreeMap::from([(1, vec![])])),
             Ok(())
         );
     }
@@ -377,7 +390,7 @@ mod tests {
 
     #[test]
     fn reads_that_differ_from_the_log_are_found() {
-        let another_term = OperationInLog {
+        let another_term = ObservedReplicatorOperation {
             term: 2,
             ..logged(2, "b")
         };
@@ -395,7 +408,7 @@ mod tests {
         }
     }
 
-    fn out_of_order(earlier: ClientObservation, later: ClientObservation) -> LinearizabilityViolation {
+    fn out_of_order(earlier: LinearizabilityEvent, later: LinearizabilityEvent) -> LinearizabilityViolation {
         let earlier = Box::new(earlier);
         let later = Box::new(later);
         LinearizabilityViolation::OutOfRealTimeOrder { earlier, later }
@@ -410,8 +423,11 @@ mod tests {
         ] {
             let stale = read(from, operations, (31, 40));
             let found = violation(|history| history.reads.push(stale.clone()));
-            let acknowledged = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
-            assert_eq!(found, out_of_order(acknowledged, ClientObservation::Read(stale)));
+            let acknowledged = LinearizabilityEvent::Acknowledged(acknowledged("c", 3, (20, 30)));
+            assert_eq!(
+                found,
+                out_of_order(acknowledged, LinearizabilityEvent::Read(stale))
+            );
         }
     }
 
@@ -422,7 +438,7 @@ mod tests {
         let found = violation(|history| history.reads = vec![less.clone(), more.clone()]);
         assert_eq!(
             found,
-            out_of_order(ClientObservation::Read(more), ClientObservation::Read(less))
+            out_of_order(LinearizabilityEvent::Read(more), LinearizabilityEvent::Read(less))
         );
     }
 
@@ -430,23 +446,23 @@ mod tests {
     fn a_read_of_an_operation_that_is_submitted_later_is_found() {
         let early = read(1, log(), (11, 12));
         let found = violation(|history| history.reads.push(early.clone()));
-        let later = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
-        assert_eq!(found, out_of_order(ClientObservation::Read(early), later));
+        let later = LinearizabilityEvent::Acknowledged(acknowledged("c", 3, (20, 30)));
+        assert_eq!(found, out_of_order(LinearizabilityEvent::Read(early), later));
         // Also without an acknowledgement.
         let early = read(1, vec![logged(1, "a"), logged(2, "b")], (2, 4));
         let found = violation(|history| history.reads.push(early.clone()));
-        let later = ClientObservation::Indeterminate(indeterminate("b", 5));
-        assert_eq!(found, out_of_order(ClientObservation::Read(early), later));
+        let later = LinearizabilityEvent::Indeterminate(indeterminate("b", 5));
+        assert_eq!(found, out_of_order(LinearizabilityEvent::Read(early), later));
     }
 
     #[test]
     fn an_unanswered_operation_at_an_earlier_index_is_found() {
         let late = indeterminate("b", 31);
         let found = violation(|history| history.indeterminate = vec![late.clone()]);
-        let earlier = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
+        let earlier = LinearizabilityEvent::Acknowledged(acknowledged("c", 3, (20, 30)));
         assert_eq!(
             found,
-            out_of_order(earlier, ClientObservation::Indeterminate(late))
+            out_of_order(earlier, LinearizabilityEvent::Indeterminate(late))
         );
     }
 
@@ -458,8 +474,8 @@ mod tests {
         // An operation that is submitted later cannot be committed.
         let early = status(1, 1, true, 3, (11, 12));
         let found = violation(|history| history.statuses.push(early.clone()));
-        let later = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
-        assert_eq!(found, out_of_order(ClientObservation::Status(early), later));
+        let later = LinearizabilityEvent::Acknowledged(acknowledged("c", 3, (20, 30)));
+        assert_eq!(found, out_of_order(LinearizabilityEvent::Status(early), later));
     }
 
     #[test]

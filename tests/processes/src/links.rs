@@ -43,11 +43,11 @@ pub fn between(from: &BTreeSet<u32>, to: &BTreeSet<u32>) -> Vec<DirectedLink> {
 
 /// Links that lose packets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LinkPacketLosses {
+pub struct InjectedPacketLosses {
     percent: BTreeMap<DirectedLink, u32>,
 }
 
-impl LinkPacketLosses {
+impl InjectedPacketLosses {
     /// Sets the packet loss of a link in percent; 100 cuts the link. A lower loss than before has no effect.
     pub fn lose(&mut self, link: DirectedLink, percent: u32) {
         assert!(percent <= 100, "a loss of {percent} percent is impossible");
@@ -83,12 +83,12 @@ pub fn dropped(saved: &str) -> u64 {
 
 /// Current delays of links, shared with the relay.
 #[derive(Debug, Clone, Default)]
-pub struct LinkDelays {
+pub struct InjectedNetworkDelays {
     links: Arc<Mutex<BTreeMap<DirectedLink, Duration>>>,
     late: Arc<AtomicU64>,
 }
 
-impl LinkDelays {
+impl InjectedNetworkDelays {
     /// Sets the delay of a link.
     pub fn set(&self, link: DirectedLink, delay: Duration) {
         self.lock().insert(link, delay);
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_highest_loss_of_a_link_applies() {
-        let mut losses = LinkPacketLosses::default();
+        let mut losses = InjectedPacketLosses::default();
         losses.lose((1, 2), 100);
         losses.lose((1, 2), 7);
         losses.lose((3, 1), 7);
@@ -154,7 +154,7 @@ mod tests {
             COMMIT\n";
         assert_eq!(losses.rules(), expected);
         assert_eq!(
-            LinkPacketLosses::default().rules(),
+            InjectedPacketLosses::default().rules(),
             "*filter\n:INPUT ACCEPT [0:0]\nCOMMIT\n"
         );
     }

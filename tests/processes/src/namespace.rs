@@ -1,7 +1,7 @@
 //! Network and mount namespaces that exist as long as a process of the test holds them. They have no names, so nothing
 //! remains, even if the test is killed.
 
-use crate::reaper::ReaperRegistration;
+use crate::reaper::ProcessGroupCleanupGuard;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -17,7 +17,7 @@ const HOLDER: &str = "echo ready; exec cat";
 #[derive(Debug)]
 pub struct LinuxNamespace {
     holder: Child,
-    _registration: ReaperRegistration,
+    _registration: ProcessGroupCleanupGuard,
 }
 
 impl LinuxNamespace {
@@ -47,7 +47,7 @@ impl LinuxNamespace {
             .process_group(0)
             .spawn()
             .map_err(|error| format!("cannot run unshare: {error}"))?;
-        let registration = ReaperRegistration::new(holder.id());
+        let registration = ProcessGroupCleanupGuard::new(holder.id());
         let mut line = String::new();
         let stdout = holder.stdout.take().expect("stdout is piped");
         BufReader::new(stdout)

@@ -4,10 +4,10 @@
 //!
 //! A thread in the namespace of the bridge reaches every pod directly, so faults between pods do not affect clients.
 
-use crate::cluster::NamespaceHost;
-use crate::links::{self, LinkDelays, LinkPacketLosses, peer_address, pod_address};
+use crate::cluster::LinuxNamespaceHost;
+use crate::links::{self, InjectedNetworkDelays, InjectedPacketLosses, peer_address, pod_address};
 use crate::namespace::LinuxNamespace;
-use crate::relay::DelayingRelay;
+use crate::relay::LatencyInjectingProxy;
 use crate::volume;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -28,15 +28,15 @@ const TOOLS: [&str; 6] = [
 
 /// The namespaces of the pods and of the bridge.
 #[derive(Debug)]
-pub struct NamespaceNetwork {
+pub struct LinuxNamespaceNetwork {
     pods: BTreeMap<u32, LinuxNamespace>,
     hub: LinuxNamespace,
-    delays: LinkDelays,
-    relay: Option<DelayingRelay>,
+    delays: InjectedNetworkDelays,
+    relay: Option<LatencyInjectingProxy>,
     directory: TempDir,
 }
 
-impl NamespaceNetwork {
+impl LinuxNamespaceNetwork {
     /// Creates a network with `nodes` pods, each with a disk of `mebibytes`, and moves the calling thread to the
     /// bridge. Skips the test if that is impossible.
     pub fn make(nodes: u32, mebibytes: u32) -> Self {
@@ -63,15 +63,15 @@ impl NamespaceNetwork {
         let network = Self {
             pods,
             hub,
-            delays: LinkDelays::default(),
+            delays: InjectedNetworkDelays::default(),
             relay: None,
             directory,
         };
         // Checks that the kernel supports random packet loss.
-        let mut losses = LinkPacketLosses::default();
+        let mut losses = InjectedPacketLosses::default();
         losses.lose((1, 2), 50);
         network.try_set(&losses)?;
-        network.try_set(&LinkPacketLosses::default())?;
+        network.try_set(&InjectedPacketLosses::default())?;
         Ok(network)
     }
 
@@ -80,14 +80,14 @@ impl NamespaceNetwork {
     /// # Panics
     /// When it cannot listen.
     pub async fn relay(&mut self, ports: &[(u32, u16)]) {
-        let relay = DelayingRelay::start(ports, &self.delays).await;
+        let relay = LatencyInjectingProxy::start(ports, &self.delays).await;
         self.relay = Some(relay.unwrap_or_else(|why| panic!("{why}")));
     }
 
     /// The hosts of all pods, by node number.
-    pub fn hosts(&self) -> BTreeMap<u32, NamespaceHost> {
+    pub fn hosts(&self) -> BTreeMap<u32, LinuxNamespaceHost> {
         let host = |(&node, pod): (&u32, &LinuxNamespace)| {
-            let host = NamespaceHost {
+            let host = LinuxNamespaceHost {
                 address: pod_address(node),
                 peer_address: peer_address(node),
                 launcher: pod.launcher(),
@@ -107,11 +107,11 @@ impl NamespaceNetwork {
     ///
     /// # Panics
     /// When the kernel rejects the rules.
-    pub fn set_losses(&self, losses: &LinkPacketLosses) {
+    pub fn set_losses(&self, losses: &InjectedPacketLosses) {
         self.try_set(losses).unwrap_or_else(|why| panic!("{why}"));
     }
 
-    fn try_set(&self, losses: &LinkPacketLosses) -> Result<(), String> {
+    fn try_set(&self, losses: &InjectedPacketLosses) -> Result<(), String> {
         self.hub
             .run(&["iptables-restore", "--wait"], &losses.rules())
             .map(drop)
@@ -129,7 +129,7 @@ impl NamespaceNetwork {
     }
 
     /// The delays of links.
-    pub fn delays(&self) -> &LinkDelays {
+    pub fn delays(&self) -> &InjectedNetworkDelays {
         &self.delays
     }
 
@@ -138,7 +138,7 @@ impl NamespaceNetwork {
         volume::fill(&self.disk_from_outside(node), 0);
     }
 
-    /// Frees the space that [`NamespaceNetwork::fill_disk`] took.
+    /// Frees the space that [`LinuxNamespaceNetwork::fill_disk`] took.
     pub fn free_disk_space(&self, node: u32) {
         volume::free_space(&self.disk_from_outside(node));
     }

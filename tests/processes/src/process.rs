@@ -1,6 +1,6 @@
 //! Starts a process, captures its output, and sends it signals.
 
-use crate::reaper::ReaperRegistration;
+use crate::reaper::ProcessGroupCleanupGuard;
 use crate::wait::{WAIT_TIMEOUT, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::ffi::OsStr;
@@ -30,7 +30,7 @@ pub struct TestProcess {
     status: Option<ExitStatus>,
     output: CapturedOutput,
     readers: Vec<JoinHandle<()>>,
-    _registration: ReaperRegistration,
+    _registration: ProcessGroupCleanupGuard,
 }
 
 /// The streams of a process, as far as they have been read.
@@ -87,7 +87,7 @@ impl TestProcess {
             status: None,
             output,
             readers,
-            _registration: ReaperRegistration::new(id),
+            _registration: ProcessGroupCleanupGuard::new(id),
         }
     }
 
@@ -429,7 +429,7 @@ async fn run_within<A: AsRef<OsStr>>(
         .stdin(Stdio::piped())
         .spawn()
         .unwrap_or_else(|error| panic!("cannot start {shown}: {error}"));
-    let _registration = ReaperRegistration::new(child.id().expect("a running child has an ID"));
+    let _registration = ProcessGroupCleanupGuard::new(child.id().expect("a running child has an ID"));
     let mut input = child.stdin.take().expect("stdin is piped");
     let stdin = stdin.to_vec();
     let writer = tokio::spawn(async move {

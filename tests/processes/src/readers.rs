@@ -2,7 +2,7 @@
 
 use crate::address::ServiceAddress;
 use crate::api;
-use crate::history::OperationInLog;
+use crate::history::ObservedReplicatorOperation;
 use crate::linearizability::{ObservedNodeStatus, ObservedRead};
 use crate::real_time::micros_since;
 use raftlog_proto::error::reason_of;
@@ -143,7 +143,9 @@ impl ReadWorkloadClient {
         // Reads that fail or take too long are ignored, except for an error that no fault explains.
         match timeout(READ_TIMEOUT, api::read_from(client, from_index)).await {
             Ok(Ok(operations)) => {
-                let last = operations.last().map_or(0, |last: &OperationInLog| last.index);
+                let last = operations
+                    .last()
+                    .map_or(0, |last: &ObservedReplicatorOperation| last.index);
                 self.highest = last.max(self.highest);
                 self.observations.reads.push(ObservedRead {
                     replicator,
@@ -165,7 +167,7 @@ impl ReadWorkloadClient {
         // Queries that fail or take too long are ignored.
         if let Ok(QueryResponse { result, index, term }) = api::query(client, "last", false).await {
             self.highest = index.max(self.highest);
-            let last = OperationInLog {
+            let last = ObservedReplicatorOperation {
                 index,
                 term,
                 data: result,

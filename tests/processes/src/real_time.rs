@@ -13,7 +13,7 @@ pub(crate) fn micros_since(began: Instant) -> u64 {
 
 /// An event with its duration and its position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RealTimeInterval<T> {
+pub(crate) struct LinearizabilityEventInterval<T> {
     pub(crate) event: T,
     /// When it began, in microseconds; `None` if earlier events do not restrict its position.
     pub(crate) began: Option<u64>,
@@ -37,19 +37,19 @@ pub(crate) fn read_position(last: u64) -> u64 {
 ///
 /// # Errors
 /// Two events in the wrong order, with the earlier event first.
-pub(crate) fn check<T: Copy>(spans: &[RealTimeInterval<T>]) -> Result<(), (T, T)> {
-    let mut beginnings: Vec<(u64, &RealTimeInterval<T>)> = spans
+pub(crate) fn check<T: Copy>(spans: &[LinearizabilityEventInterval<T>]) -> Result<(), (T, T)> {
+    let mut beginnings: Vec<(u64, &LinearizabilityEventInterval<T>)> = spans
         .iter()
         .filter_map(|span| Some((span.began?, span)))
         .collect();
-    let mut ends: Vec<(u64, &RealTimeInterval<T>)> = spans
+    let mut ends: Vec<(u64, &LinearizabilityEventInterval<T>)> = spans
         .iter()
         .filter_map(|span| Some((span.ended?, span)))
         .collect();
     beginnings.sort_by_key(|(at, _)| *at);
     ends.sort_by_key(|(at, _)| *at);
     let mut ends = ends.into_iter().peekable();
-    let mut highest: Option<&RealTimeInterval<T>> = None;
+    let mut highest: Option<&LinearizabilityEventInterval<T>> = None;
     for (began, later) in beginnings {
         while let Some((_, span)) = ends.next_if(|(ended, _)| *ended < began) {
             if highest.is_none_or(|highest| span.position > highest.position) {
@@ -67,8 +67,12 @@ pub(crate) fn check<T: Copy>(spans: &[RealTimeInterval<T>]) -> Result<(), (T, T)
 mod tests {
     use super::*;
 
-    fn span(event: &'static str, times: (u64, u64), position: u64) -> RealTimeInterval<&'static str> {
-        RealTimeInterval {
+    fn span(
+        event: &'static str,
+        times: (u64, u64),
+        position: u64,
+    ) -> LinearizabilityEventInterval<&'static str> {
+        LinearizabilityEventInterval {
             event,
             began: Some(times.0),
             ended: Some(times.1),
@@ -114,7 +118,7 @@ mod tests {
 
     #[test]
     fn an_event_without_a_beginning_or_an_end_is_compared_by_its_known_time() {
-        let stale = RealTimeInterval {
+        let stale = LinearizabilityEventInterval {
             began: None,
             ..span("stale", (0, 20), read_position(1))
         };
@@ -123,7 +127,7 @@ mod tests {
         let after = span("after", (21, 30), append_position(1));
         assert_eq!(check(&[stale, after]), Err(("stale", "after")));
 
-        let unanswered = RealTimeInterval {
+        let unanswered = LinearizabilityEventInterval {
             ended: None,
             ..span("unanswered", (11, 0), append_position(1))
         };

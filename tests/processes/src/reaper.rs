@@ -20,9 +20,9 @@ for group in $groups; do kill -s KILL -- "-$group"; done 2>/dev/null
 
 /// Registers a process group for as long as the value lives.
 #[derive(Debug)]
-pub struct ReaperRegistration(u32);
+pub struct ProcessGroupCleanupGuard(u32);
 
-impl ReaperRegistration {
+impl ProcessGroupCleanupGuard {
     /// Registers a process group.
     ///
     /// # Panics
@@ -37,7 +37,7 @@ impl ReaperRegistration {
     }
 }
 
-impl Drop for ReaperRegistration {
+impl Drop for ProcessGroupCleanupGuard {
     fn drop(&mut self) {
         notify_reaper("remove", self.0);
     }

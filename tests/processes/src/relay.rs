@@ -1,7 +1,7 @@
 //! Relays the connections between pods, and can delay their data. It listens at each [`peer_address`], identifies the
 //! sender by its source address, and connects to the receiver from the sender's [`peer_address`].
 
-use crate::links::{DirectedLink, LinkDelays, node_at, peer_address, pod_address};
+use crate::links::{DirectedLink, InjectedNetworkDelays, node_at, peer_address, pod_address};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,16 +21,16 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// The listeners and their connections, which are closed when this is dropped.
 #[derive(Debug)]
-pub struct DelayingRelay {
+pub struct LatencyInjectingProxy {
     _listeners: JoinSet<()>,
 }
 
-impl DelayingRelay {
+impl LatencyInjectingProxy {
     /// Starts a relay for pods that listen on these ports, given as node number and port.
     ///
     /// # Errors
     /// When it cannot listen.
-    pub async fn start(ports: &[(u32, u16)], delays: &LinkDelays) -> Result<Self, String> {
+    pub async fn start(ports: &[(u32, u16)], delays: &InjectedNetworkDelays) -> Result<Self, String> {
         let mut listeners = JoinSet::new();
         for &(to, port) in ports {
             let at = SocketAddr::from((peer_address(to), port));
@@ -45,7 +45,7 @@ impl DelayingRelay {
     }
 }
 
-async fn accept(listener: TcpListener, to: u32, port: u16, delays: LinkDelays) {
+async fn accept(listener: TcpListener, to: u32, port: u16, delays: InjectedNetworkDelays) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -63,7 +63,12 @@ async fn accept(listener: TcpListener, to: u32, port: u16, delays: LinkDelays) {
 }
 
 /// Copies data in both directions until a side fails or both have closed.
-async fn relay(near: TcpStream, link: DirectedLink, port: u16, delays: LinkDelays) -> io::Result<()> {
+async fn relay(
+    near: TcpStream,
+    link: DirectedLink,
+    port: u16,
+    delays: InjectedNetworkDelays,
+) -> io::Result<()> {
     let (from, to) = link;
     sleep(delays.next(link)).await;
     let socket = TcpSocket::new_v4()?;
@@ -84,7 +89,7 @@ async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     link: DirectedLink,
-    delays: &LinkDelays,
+    delays: &InjectedNetworkDelays,
 ) -> io::Result<()> {
     let (queue, mut due) = mpsc::channel::<(Instant, Bytes)>(CHUNKS_MAX);
     let read = async move {

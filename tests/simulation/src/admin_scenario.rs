@@ -4,7 +4,7 @@ use crate::fault::SimFault;
 
 /// The sequence of steps that an administrator takes with a cluster that keeps all operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AdminScenario {
+pub enum SimRetainAllScenario {
     /// The cluster starts at feature level 4, and is upgraded and raised under load.
     Raise,
     /// Every member is replaced in turn.
@@ -21,7 +21,7 @@ pub enum AdminScenario {
     Crowd,
 }
 
-impl AdminScenario {
+impl SimRetainAllScenario {
     /// All scenarios.
     pub const ALL: &[Self] = &[
         Self::Raise,

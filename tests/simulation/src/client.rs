@@ -57,7 +57,7 @@ pub(crate) struct SimClient {
     pub(crate) session: SimClientSession,
     next_sequence: u64,
     /// Unacknowledged operations by their sequence.
-    pub(crate) pending: BTreeMap<u64, PendingOperation>,
+    pub(crate) pending: BTreeMap<u64, SimUnackedOperation>,
     pub(crate) acknowledged: u64,
     /// Whether the client's requests say which responses it has. Otherwise its session grows.
     pub(crate) acknowledges: bool,
@@ -65,7 +65,7 @@ pub(crate) struct SimClient {
 
 /// An unacknowledged operation, with its latest request.
 #[derive(Debug, Clone)]
-pub(crate) struct PendingOperation {
+pub(crate) struct SimUnackedOperation {
     pub(crate) data: Bytes,
     pub(crate) latest: RequestId,
 }
@@ -132,7 +132,7 @@ impl SimClient {
         data.resize(data.len().max(bytes), b'.');
         let data = Bytes::from(data);
         self.pending
-            .insert(sequence, PendingOperation { data, latest: 0 });
+            .insert(sequence, SimUnackedOperation { data, latest: 0 });
         sequence
     }
 

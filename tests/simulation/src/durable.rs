@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 
 /// The operations in the directory of one process.
 #[derive(Debug, Default)]
-pub(crate) struct DurableLog {
+pub(crate) struct SimOnDiskOperations {
     /// The log begins after this operation.
     pub(crate) after: OperationIndex,
     pub(crate) operations: Vec<LogOperation>,
@@ -22,8 +22,8 @@ pub(crate) struct DurableLog {
 
 /// The directory of a node.
 #[derive(Debug)]
-pub(crate) struct DurableNode {
-    pub(crate) log: DurableLog,
+pub(crate) struct SimNodeDiskContents {
+    pub(crate) log: SimOnDiskOperations,
     /// The member's history begins after this operation.
     pub(crate) history_after: OperationIndex,
     /// Its last configuration lists it, which a recovery requires.
@@ -38,7 +38,7 @@ pub(crate) fn after_power_failure(disk: &MemoryDisk, random: &mut ChaCha8Rng) ->
     copy
 }
 
-impl DurableLog {
+impl SimOnDiskOperations {
     /// The committed operations of a replicator, from its chunks and its segments.
     pub(crate) fn of_replicator(
         node: NodeNumber,
@@ -78,7 +78,7 @@ impl DurableLog {
     }
 }
 
-impl DurableNode {
+impl SimNodeDiskContents {
     /// Returns `None` if the node is no member. The node is started first, because a start may replace its log with a snapshot.
     pub(crate) fn read(
         config: NodeConfig,
@@ -103,7 +103,7 @@ impl DurableNode {
                 Ok(())
             })
         })?;
-        let mut log = DurableLog {
+        let mut log = SimOnDiskOperations {
             after: start.operation_index,
             operations: Vec::new(),
         };

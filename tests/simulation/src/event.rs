@@ -37,7 +37,7 @@ pub(crate) enum SimEvent {
         from: NodeNumber,
         epoch: u64,
         cluster: ClusterId,
-        message: SnapshotMessage,
+        message: SimSnapshotTransferMessage,
     },
     /// A node notices that its connection to another node is broken.
     LinkBroken(NodeNumber),
@@ -56,7 +56,7 @@ pub(crate) enum SimEvent {
     /// The executor has completed the operations up to this index.
     Executed(OperationIndex),
     /// A step between a driver and its state machine, on the connection with this number.
-    Machine(u64, StateMachineStep),
+    Machine(u64, SimStateMachineEvent),
     /// The executor has stopped the execution that was revoked.
     ExecutionRevoked,
     /// The executor with this number retries or drops parked operations.
@@ -124,7 +124,7 @@ pub(crate) enum SimEvent {
     /// A partition isolates a pod for up to this duration.
     Isolate(NodeNumber, Duration),
     /// The next stage of a stale leader fault starts.
-    StaleLeader(StaleLeaderStage),
+    StaleLeader(StaleLeaderFaultPhase),
     /// An operator changes the members of the cluster.
     ChangeMembership,
     /// A partition ends.
@@ -156,7 +156,7 @@ pub(crate) struct SimSubjectLookup {
 
 /// A step between a driver and its state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum StateMachineStep {
+pub(crate) enum SimStateMachineEvent {
     /// The driver connects.
     Attach,
     /// The state machine applies the operations up to this index.
@@ -175,7 +175,7 @@ pub(crate) enum StateMachineStep {
 
 /// The stages of a stale leader fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum StaleLeaderStage {
+pub(crate) enum StaleLeaderFaultPhase {
     /// Some followers stop receiving messages from the leader, or their messages arrive late.
     PartialIsolation,
     /// No follower receives messages from the leader.
@@ -186,12 +186,12 @@ pub(crate) enum StaleLeaderStage {
 
 /// A message of a snapshot transfer.
 #[derive(Debug, Clone)]
-pub(crate) enum SnapshotMessage {
+pub(crate) enum SimSnapshotTransferMessage {
     Piece(InstallSnapshot),
     Response(InstallSnapshotResponse),
 }
 
-impl SnapshotMessage {
+impl SimSnapshotTransferMessage {
     pub(crate) fn to(&self) -> MemberId {
         match self {
             Self::Piece(piece) => piece.to,

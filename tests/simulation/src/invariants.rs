@@ -148,7 +148,7 @@ pub struct ObservedReplicatedState {
 
 /// The observed base of a log: the last entry that a snapshot replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ObservedLogBase {
+pub struct ObservedSnapshotBoundary {
     /// Log index of the entry.
     pub index: LogIndex,
     /// Term of the entry.
@@ -452,13 +452,13 @@ impl InvariantChecker {
     }
 
     /// The base of a compacted log is a committed entry, with the operation index and the running hash of all operations up to it.
-    pub fn compacted(&mut self, member: MemberId, base: &ObservedLogBase) -> InvariantResult {
+    pub fn compacted(&mut self, member: MemberId, base: &ObservedSnapshotBoundary) -> InvariantResult {
         let committed = base
             .index
             .checked_sub(1)
             .and_then(|at| self.committed.get(usize::try_from(at.0).ok()?));
         let entry = committed.and_then(|committed| self.entries.get(&(base.index, committed.term)));
-        let expected = entry.map(|entry| ObservedLogBase {
+        let expected = entry.map(|entry| ObservedSnapshotBoundary {
             index: entry.index,
             term: entry.term,
             operation_index: entry.operation_index,
@@ -1484,26 +1484,26 @@ mod tests {
             running_hash,
             ..
         } = entry(&terms, LogIndex(2));
-        let valid = ObservedLogBase {
+        let valid = ObservedSnapshotBoundary {
             index,
             term,
             operation_index,
             running_hash,
         };
         let invalid = [
-            ObservedLogBase {
+            ObservedSnapshotBoundary {
                 index: LogIndex(3),
                 ..valid
             },
-            ObservedLogBase {
+            ObservedSnapshotBoundary {
                 term: Term(2),
                 ..valid
             },
-            ObservedLogBase {
+            ObservedSnapshotBoundary {
                 operation_index: OperationIndex(2),
                 ..valid
             },
-            ObservedLogBase {
+            ObservedSnapshotBoundary {
                 running_hash: 1,
                 ..valid
             },

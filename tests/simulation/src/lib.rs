@@ -48,7 +48,7 @@ mod submissions;
 mod violation;
 mod wall_clocks;
 
-pub use admin_scenario::AdminScenario;
+pub use admin_scenario::SimRetainAllScenario;
 pub use cluster::{CommitLatencyWorkload, SimCluster, SimRunOutcome};
 pub use consumers::{run_consumers, run_managed_consumers};
 pub use delivery::run_delivery;

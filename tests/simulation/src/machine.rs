@@ -19,7 +19,7 @@ const DELAYS: [u64; 4] = [0, 5_000, 500_000, 5_000_000];
 
 /// Timers with the same deadline. An operation fires only one of them, as in a state machine that limits its work for each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct SimAlarm {
+struct SimStateMachineTimers {
     at: UnixMicros,
     timers: u64,
 }
@@ -33,7 +33,7 @@ pub(crate) struct RegisterMachineState {
     registers: BTreeMap<u8, OperationIndex>,
     /// Hash of all operations in order.
     hash: u64,
-    alarm: SimAlarm,
+    alarm: SimStateMachineTimers,
     /// The queue has the [outputs](output) above the number `removed`, through `last_output`.
     removed: u64,
     pub(crate) last_output: u64,
@@ -57,7 +57,7 @@ impl RegisterMachineState {
             self.last_output += index.0 % 3;
         }
         if self.alarm.timers == 0 && register_of(data) == 0 && data != TICK && time.0 > 0 {
-            self.alarm = SimAlarm {
+            self.alarm = SimStateMachineTimers {
                 at: UnixMicros(time.0 + DELAYS[usize::from(self.hash.to_le_bytes()[0]) % DELAYS.len()]),
                 timers: 1 + index.0 % 3,
             };
@@ -111,7 +111,7 @@ impl RegisterMachineState {
         let mut state = Self {
             applied: OperationIndex(numbers.next()??),
             hash: numbers.next()??,
-            alarm: SimAlarm {
+            alarm: SimStateMachineTimers {
                 at: UnixMicros(numbers.next()??),
                 timers: numbers.next()??,
             },
@@ -154,7 +154,7 @@ pub(crate) struct SimStateMachine {
     pub(crate) state: RegisterMachineState,
     /// Stored with the state.
     pub(crate) cluster: Option<ClusterId>,
-    pub(crate) link: SimDriverConnection,
+    pub(crate) link: SimStateMachineConnection,
     /// Number of the connection. Steps of earlier connections are ignored.
     pub(crate) epoch: u64,
     /// The state machine does not run before this time.
@@ -169,7 +169,7 @@ pub(crate) struct SimStateMachine {
 
 /// The connection between the driver and the state machine.
 #[derive(Debug, Default)]
-pub(crate) enum SimDriverConnection {
+pub(crate) enum SimStateMachineConnection {
     #[default]
     Disconnected,
     /// With an `Apply` call.

@@ -13,7 +13,7 @@ use raftlog_raft::ids::NodeNumber;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::admin_scenario::AdminScenario;
+use crate::admin_scenario::SimRetainAllScenario;
 use crate::fault::SimFault;
 use crate::latency_matrix::LatencyMatrix;
 
@@ -81,7 +81,7 @@ pub struct SimOptions {
     /// The number of operations at which a chunk ends.
     pub chunk_operations: NonZeroU64,
     /// The steps of an administrator, in a run that is about history.
-    pub admin_scenario: Option<AdminScenario>,
+    pub admin_scenario: Option<SimRetainAllScenario>,
     /// Maximum number of operations at an executor. A low limit splits submissions.
     pub executing_max: usize,
     /// Maximum latency of a message.
@@ -335,17 +335,17 @@ impl SimOptions {
         })
     }
 
-    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows an [`AdminScenario`].
+    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows an [`SimRetainAllScenario`].
     pub fn with_admin_scenario(&self) -> Option<Self> {
         if self.history != SimRetentionMode::All {
             return None;
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x636f_7572_7365);
-        let course = AdminScenario::ALL[random.random_range(0..AdminScenario::ALL.len())];
+        let course = SimRetainAllScenario::ALL[random.random_range(0..SimRetainAllScenario::ALL.len())];
         Some(self.for_admin_scenario(course))
     }
 
-    fn for_admin_scenario(&self, course: AdminScenario) -> Self {
+    fn for_admin_scenario(&self, course: SimRetainAllScenario) -> Self {
         let faults = self.faults.iter().filter(|(fault, _)| course.allows(**fault));
         let mut options = Self {
             admin_scenario: Some(course),
@@ -371,11 +371,11 @@ impl SimOptions {
             faults: faults.map(|(&fault, &mean)| (fault, mean * 3)).collect(),
             ..self.clone()
         };
-        if course == AdminScenario::Empty {
+        if course == SimRetainAllScenario::Empty {
             // A node whose replicator lags then soon gets a snapshot of the leader, and would like to compact its log.
             options.snapshot_bytes = 6_000;
         }
-        if course == AdminScenario::Crowd {
+        if course == SimRetainAllScenario::Crowd {
             options.nodes = 1;
             options.operation_bytes_max = 100_000;
             // The volume limits the log, and not its budget.
@@ -391,10 +391,10 @@ impl SimOptions {
 
     pub(crate) fn erasing(&self) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x0065_7261_7365);
-        let course = AdminScenario::ALL[random.random_range(0..AdminScenario::ALL.len())];
+        let course = SimRetainAllScenario::ALL[random.random_range(0..SimRetainAllScenario::ALL.len())];
         // An erasure needs `--retain-all`.
         let course =
-            Some(course).filter(|course| *course != AdminScenario::Revoke && random.random_bool(0.5));
+            Some(course).filter(|course| *course != SimRetainAllScenario::Revoke && random.random_bool(0.5));
         let mut options = Self {
             erases: true,
             admin_scenario: course,
@@ -406,7 +406,7 @@ impl SimOptions {
             outputs: false,
             execute_on_leader: false,
             parks: false,
-            ..self.for_admin_scenario(course.unwrap_or(AdminScenario::Replace))
+            ..self.for_admin_scenario(course.unwrap_or(SimRetainAllScenario::Replace))
         };
         if course.is_none() {
             options.nodes = self.nodes.min(3);

@@ -25,7 +25,7 @@ const KEY_AGE_MIN: Duration = Duration::from_mins(1);
 pub(crate) type SubmissionNumber = usize;
 
 #[derive(Debug)]
-struct TrackedSubmission {
+struct SubmissionCheckerEntry {
     append: Proposal,
     /// Number of attempts to which no node has responded.
     in_flight: u32,
@@ -47,7 +47,7 @@ struct ObservedIdempotencyKey {
 /// The observed submissions.
 #[derive(Debug, Default)]
 pub(crate) struct SubmissionChecker {
-    sent: Vec<TrackedSubmission>,
+    sent: Vec<SubmissionCheckerEntry>,
     /// By the data of their first operation, which are unique.
     by_data: BTreeMap<Bytes, SubmissionNumber>,
     /// The committed submissions by their first operation.
@@ -90,7 +90,7 @@ impl SubmissionChecker {
                 .take(1)
                 .map(|(_, data)| (data, number)),
         );
-        self.sent.push(TrackedSubmission {
+        self.sent.push(SubmissionCheckerEntry {
             append,
             in_flight: 0,
             has_overlapped: false,
@@ -239,7 +239,7 @@ impl SubmissionChecker {
             );
         };
         self.sent[number].committed = Some(first);
-        let TrackedSubmission {
+        let SubmissionCheckerEntry {
             append, is_rejected, ..
         } = &self.sent[number];
         check_invariant(is_copy(submission, append), "submissions are whole", || {

@@ -59,9 +59,14 @@ impl SimWallClocks {
     }
 
     /// Records the time that the leader of `term` gives to a submission when its monotonic clock shows `at`.
-    pub(crate) fn timestamp(&self, term: Term, at: MonotonicTime, time: UnixMicros) -> LeaderTimestamp {
+    pub(crate) fn timestamp(
+        &self,
+        term: Term,
+        at: MonotonicTime,
+        time: UnixMicros,
+    ) -> ObservedSubmissionTimestamp {
         let is_right = |offset: i64| offset.abs() < YEAR / 2;
-        LeaderTimestamp {
+        ObservedSubmissionTimestamp {
             term,
             at,
             time,
@@ -83,7 +88,7 @@ impl SimWallClocks {
 
 /// The time of a submission, and the circumstances in which a leader gave it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LeaderTimestamp {
+pub(crate) struct ObservedSubmissionTimestamp {
     term: Term,
     at: MonotonicTime,
     time: UnixMicros,
@@ -91,7 +96,7 @@ pub(crate) struct LeaderTimestamp {
     were_clocks_right: bool,
 }
 
-impl LeaderTimestamp {
+impl ObservedSubmissionTimestamp {
     /// Within a term, timers never wait for a clock. A leader that has known the right time follows no jump: runs are too short for that.
     pub(crate) fn follows(self, before: Self) -> InvariantResult {
         if self.term != before.term {

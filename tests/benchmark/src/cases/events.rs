@@ -180,7 +180,7 @@ async fn write(
 /// Returns the arrival times of `count` operations, which have to follow each other from `first` on.
 async fn read(mut body: Incoming, first: u64, count: usize) -> Result<Vec<Instant>> {
     #[derive(Deserialize)]
-    struct StreamedOperation {
+    struct BenchStreamEventJson {
         index: u64,
     }
     let mut arrivals = Vec::with_capacity(count);
@@ -196,7 +196,7 @@ async fn read(mut body: Incoming, first: u64, count: usize) -> Result<Vec<Instan
             .map_or(0, |end| end + 1);
         let lines = str::from_utf8(&unread[..whole])?.lines();
         for data in lines.filter_map(|line| line.strip_prefix("data: ")) {
-            let is_next = serde_json::from_str(data).is_ok_and(|it: StreamedOperation| it.index == next);
+            let is_next = serde_json::from_str(data).is_ok_and(|it: BenchStreamEventJson| it.index == next);
             ensure!(is_next, "a stream has {data} instead of operation {next}");
             arrivals.push(now);
             next += 1;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, QueryError, State, Timers};
 use tokio::time::{sleep, timeout};
 
-use super::speed::{AwaitExecutionConnection, start_state_machines};
+use super::speed::{AwaitExecutionLoadConnection, start_state_machines};
 use crate::{
     cluster::BenchCluster,
     flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, operation, value_name},
@@ -33,7 +33,7 @@ const EMIT: u8 = b'e';
 const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
-pub(crate) struct OutputBenchArgs {
+pub(crate) struct StateMachineOutputBenchArgs {
     /// What to measure
     #[arg(
         long,
@@ -42,7 +42,7 @@ pub(crate) struct OutputBenchArgs {
         value_enum,
         default_value = "idle,silent,emitting"
     )]
-    cases: Vec<OutputBenchCase>,
+    cases: Vec<StateMachineOutputBenchCase>,
     /// Number of callers, each with one operation at a time
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     clients: u16,
@@ -55,7 +55,7 @@ pub(crate) struct OutputBenchArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OutputBenchCase {
+pub(crate) enum StateMachineOutputBenchCase {
     /// The time from the submission of a single operation until a watch at the leader has its output
     Idle,
     /// Callers that wait for a state machine which emits nothing; only this case has a baseline
@@ -82,26 +82,29 @@ impl State for EmittingStateMachine {
     }
 }
 
-pub(crate) async fn run(flags: &OutputBenchArgs) -> Result<()> {
+pub(crate) async fn run(flags: &StateMachineOutputBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for OutputBenchArgs {
-    type Case = OutputBenchCase;
+impl Benchmark for StateMachineOutputBenchArgs {
+    type Case = StateMachineOutputBenchCase;
 
-    fn name(&self, case: OutputBenchCase) -> String {
+    fn name(&self, case: StateMachineOutputBenchCase) -> String {
         value_name(&case)
     }
 
-    fn is_peer(&self, case: OutputBenchCase) -> bool {
-        case != OutputBenchCase::Silent
+    fn is_peer(&self, case: StateMachineOutputBenchCase) -> bool {
+        case != StateMachineOutputBenchCase::Silent
     }
 
-    fn comparisons(&self) -> Vec<(OutputBenchCase, OutputBenchCase)> {
-        vec![(OutputBenchCase::Emitting, OutputBenchCase::Silent)]
+    fn comparisons(&self) -> Vec<(StateMachineOutputBenchCase, StateMachineOutputBenchCase)> {
+        vec![(
+            StateMachineOutputBenchCase::Emitting,
+            StateMachineOutputBenchCase::Silent,
+        )]
     }
 
-    async fn measure(&self, case: OutputBenchCase, programs: &Path) -> Result<BenchSample> {
+    async fn measure(&self, case: StateMachineOutputBenchCase, programs: &Path) -> Result<BenchSample> {
         let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
         // The path of a unix socket has to be short.
         let sockets = tempfile::tempdir()?;
@@ -109,9 +112,13 @@ impl Benchmark for OutputBenchArgs {
         let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         let emitting = Bytes::from(vec![EMIT; self.sizes.payload]);
         match case {
-            OutputBenchCase::Idle => Box::pin(on_one_thread(self.delay(&cluster, emitting))).await,
-            OutputBenchCase::Silent => self.rate(&mut cluster, operation(self.sizes.payload)).await,
-            OutputBenchCase::Emitting => {
+            StateMachineOutputBenchCase::Idle => {
+                Box::pin(on_one_thread(self.delay(&cluster, emitting))).await
+            }
+            StateMachineOutputBenchCase::Silent => {
+                self.rate(&mut cluster, operation(self.sizes.payload)).await
+            }
+            StateMachineOutputBenchCase::Emitting => {
                 let mut sample = self.rate(&mut cluster, emitting).await?;
                 sample.push(("ms until the last output is appended", drain(&mut cluster).await?));
                 Ok(sample)
@@ -120,7 +127,7 @@ impl Benchmark for OutputBenchArgs {
     }
 }
 
-impl OutputBenchArgs {
+impl StateMachineOutputBenchArgs {
     /// The measured delay includes the latency of the watch, so it is an upper bound for the commit of an output.
     async fn delay(&self, cluster: &BenchCluster, data: Bytes) -> Result<BenchSample> {
         let leader = cluster
@@ -167,7 +174,7 @@ impl OutputBenchArgs {
     async fn rate(&self, cluster: &mut BenchCluster, data: Bytes) -> Result<BenchSample> {
         let load = async {
             let connection: Arc<dyn LoadTestConnection> =
-                Arc::new(AwaitExecutionConnection(cluster.client()?));
+                Arc::new(AwaitExecutionLoadConnection(cluster.client()?));
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &data, span, |_| {}).await;
             Ok((outcome, span))

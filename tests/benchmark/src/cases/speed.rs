@@ -23,7 +23,7 @@ use crate::{
     files,
     flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, operation, value_name},
     generator::on_one_thread,
-    go::{self, GeneratorThreads},
+    go::{self, LoadGeneratorThreads},
     peers::{self, JetStreamFsyncPolicy},
     results::{BenchSample, P50, P99, RATE},
     rounds::{self, Benchmark},
@@ -113,7 +113,9 @@ impl Benchmark for ThroughputBenchArgs {
     }
 
     async fn measure(&self, case: ThroughputBenchCase, programs: &Path) -> Result<BenchSample> {
-        let one = self.on_new_cluster(case, programs, GeneratorThreads::One).await?;
+        let one = self
+            .on_new_cluster(case, programs, LoadGeneratorThreads::One)
+            .await?;
         if !matches!(
             case,
             ThroughputBenchCase::GoSdk
@@ -124,7 +126,9 @@ impl Benchmark for ThroughputBenchArgs {
             return Ok(one);
         }
         // A Go client also runs on all threads, and the faster run counts.
-        let all = self.on_new_cluster(case, programs, GeneratorThreads::All).await?;
+        let all = self
+            .on_new_cluster(case, programs, LoadGeneratorThreads::All)
+            .await?;
         Ok(if rate(&one) > rate(&all) { one } else { all })
     }
 }
@@ -135,7 +139,7 @@ impl ThroughputBenchArgs {
         &self,
         case: ThroughputBenchCase,
         programs: &Path,
-        threads: GeneratorThreads,
+        threads: LoadGeneratorThreads,
     ) -> Result<BenchSample> {
         let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
         let all = servers.members().collect();
@@ -190,7 +194,7 @@ impl ThroughputBenchArgs {
         &self,
         client: &'static str,
         members: Vec<u16>,
-        threads: GeneratorThreads,
+        threads: LoadGeneratorThreads,
         servers: &mut BenchServers,
     ) -> Result<BenchSample> {
         let mut flags = vec![flag("callers", self.clients), flag("payload", self.sizes.payload)];
@@ -208,17 +212,17 @@ impl ThroughputBenchArgs {
     /// Measures a Rust client. The work for each operation includes the warm-up.
     async fn rust(&self, case: ThroughputBenchCase, mut cluster: BenchCluster) -> Result<BenchSample> {
         let leader = cluster.leader().await?;
-        let before = ResourceCounters::so_far(&cluster, leader).await?;
+        let before = BenchResourceSample::so_far(&cluster, leader).await?;
         let load = async {
             let connection: Arc<dyn LoadTestConnection> = match case {
                 ThroughputBenchCase::Unary => {
                     let port = cluster.servers.port(PortPurpose::Clients, leader);
                     Arc::new(LoadTestUnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
                 }
-                ThroughputBenchCase::Executed => Arc::new(AwaitExecutionConnection(cluster.client()?)),
+                ThroughputBenchCase::Executed => Arc::new(AwaitExecutionLoadConnection(cluster.client()?)),
                 _ => Arc::new(cluster.client()?),
             };
-            let connection: Arc<dyn LoadTestConnection> = Arc::new(RandomPayloadConnection(connection));
+            let connection: Arc<dyn LoadTestConnection> = Arc::new(RandomPayloadLoadConnection(connection));
             let operation = operation(self.sizes.payload);
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &operation, span, |_| {}).await;
@@ -239,7 +243,7 @@ impl ThroughputBenchArgs {
             (P50, latency.p50 / 1e3),
             (P99, latency.p99 / 1e3),
         ];
-        let after = ResourceCounters::so_far(&cluster, leader).await?;
+        let after = BenchResourceSample::so_far(&cluster, leader).await?;
         sample.extend(after.since(&before));
         sample.extend(disk_at_rest(&mut cluster.servers, after.operations).await?);
         Ok(sample)
@@ -269,9 +273,9 @@ async fn disk_at_rest(servers: &mut BenchServers, operations: u64) -> Result<Ben
 }
 
 /// Replaces each operation with as many random bytes.
-struct RandomPayloadConnection(Arc<dyn LoadTestConnection>);
+struct RandomPayloadLoadConnection(Arc<dyn LoadTestConnection>);
 
-impl LoadTestConnection for RandomPayloadConnection {
+impl LoadTestConnection for RandomPayloadLoadConnection {
     fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         let mut data = vec![0_u8; operation.len()];
         rand::fill(data.as_mut_slice());
@@ -301,9 +305,9 @@ pub(crate) fn start_state_machines(
 }
 
 /// Calls `append`, because a `submit` that waits for the execution does not share a request.
-pub(crate) struct AwaitExecutionConnection(pub(crate) Client);
+pub(crate) struct AwaitExecutionLoadConnection(pub(crate) Client);
 
-impl LoadTestConnection for AwaitExecutionConnection {
+impl LoadTestConnection for AwaitExecutionLoadConnection {
     fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         let append = Append::new([NewOperation::new(operation)]).wait_for(WaitFor::Executed);
         async move {
@@ -318,7 +322,7 @@ impl LoadTestConnection for AwaitExecutionConnection {
 }
 
 /// The counters of a cluster and of its host at a moment.
-struct ResourceCounters {
+struct BenchResourceSample {
     at: Instant,
     operations: u64,
     /// The leader's fsyncs.
@@ -331,7 +335,7 @@ struct ResourceCounters {
     others: Duration,
 }
 
-impl ResourceCounters {
+impl BenchResourceSample {
     async fn so_far(cluster: &BenchCluster, leader: u16) -> Result<Self> {
         let servers = &cluster.servers;
         let metrics = processes::http::get(servers.port(PortPurpose::NodeHttp, leader), "/metrics").await;

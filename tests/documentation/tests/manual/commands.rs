@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use documentation::root;
 use processes::namespace::LinuxNamespace;
 use processes::python::PythonInterpreter;
-use processes::reaper::ReaperRegistration;
+use processes::reaper::ProcessGroupCleanupGuard;
 use processes::{manual, network};
 use regex::{Captures, Regex};
 use test_support::process::{Signal, signal_group};
@@ -247,7 +247,7 @@ pub(crate) fn run(page: &str, script: &str) -> String {
         .spawn()
         .unwrap();
     // Processes that the script leaves running end with this test, even if it fails.
-    let _registration = ReaperRegistration::new(child.id());
+    let _registration = ProcessGroupCleanupGuard::new(child.id());
     let status = child.wait().unwrap();
     let text = fs::read_to_string(output.path()).unwrap_or_default();
     assert!(status.success(), "a command of {page} failed ({status}):\n{text}");
@@ -257,7 +257,7 @@ pub(crate) fn run(page: &str, script: &str) -> String {
 /// The demo in its own terminal.
 struct QuickstartDemoProcess {
     child: Child,
-    _registration: ReaperRegistration,
+    _registration: ProcessGroupCleanupGuard,
 }
 
 impl QuickstartDemoProcess {
@@ -267,7 +267,7 @@ impl QuickstartDemoProcess {
             .process_group(0)
             .spawn()
             .unwrap();
-        let registration = ReaperRegistration::new(child.id());
+        let registration = ProcessGroupCleanupGuard::new(child.id());
         let demo = Self {
             child,
             _registration: registration,

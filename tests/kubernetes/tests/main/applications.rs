@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use kubernetes_tests::command::try_run;
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::receiver::WebhookReceiverPod;
+use kubernetes_tests::receiver::HttpDeliveryReceiverPod;
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
@@ -16,13 +16,13 @@ use crate::plugin::KubectlPluginShell;
 pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = OperatorInstallation::new("applications", images);
-    let receiver = WebhookReceiverPod::rejecting(&installed, python, "bad");
+    let receiver = HttpDeliveryReceiverPod::rejecting(&installed, python, "bad");
     let secret = "--from-literal=secret=whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     installed.kubectl(&["create", "secret", "generic", "webhook", secret]);
     let mut spec = small_spec(3);
     spec["httpApi"] = json!({"hosts": ["events.example.org"], "corsOrigins": ["https://shop.example.org"]});
     let http = json!({
-        "url": WebhookReceiverPod::url(), "parallel": 4, "signingSecretName": "webhook",
+        "url": HttpDeliveryReceiverPod::url(), "parallel": 4, "signingSecretName": "webhook",
         "retry": {"onFailure": "Park", "parkedMax": "2Mi", "backoff": {"max": "1s"}},
     });
     spec["replicator"] = json!({"executeOn": "leader", "executor": {"http": http}});

@@ -14,7 +14,7 @@ use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::now_ms;
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
-use kubernetes_tests::team::{self, TeamNamespace};
+use kubernetes_tests::team::{self, TenantTestNamespace};
 use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ const PULL: &str = "import http.client, ssl, sys; token, ca, host, path = sys.ar
     connection.request('POST', path, headers={'Authorization': 'Bearer ' + token}); print(connection.getresponse().status)";
 
 /// An event store that admits only service accounts: that of the toolbox, and those of these teams.
-fn store(installed: &OperatorInstallation, replicas: u32, teams: &[&TeamNamespace]) -> Value {
+fn store(installed: &OperatorInstallation, replicas: u32, teams: &[&TenantTestNamespace]) -> Value {
     let writer =
         json!({"who": {"serviceAccount": format!("{}/default", installed.namespace())}, "may": ["submit"]});
     let rules: Vec<Value> = teams.iter().map(|team| team.rule()).chain([writer]).collect();
@@ -51,7 +51,7 @@ fn store(installed: &OperatorInstallation, replicas: u32, teams: &[&TeamNamespac
     spec
 }
 
-fn watch(installed: &OperatorInstallation, teams: &[&TeamNamespace]) {
+fn watch(installed: &OperatorInstallation, teams: &[&TenantTestNamespace]) {
     let namespaces: Vec<&str> = teams.iter().map(|team| team.namespace()).collect();
     installed.set(&[&format!(
         "watchNamespaces={{{},{}}}",
@@ -72,7 +72,7 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
 
     // The chart of the previous release with this operator serves clusters.
     let installed = OperatorInstallation::of_commit("teams", images, WITHOUT_CONSUMERS, &[]);
-    let teams @ [billing, shipping] = &['b', 's'].map(|letter| TeamNamespace::new(&installed, letter));
+    let teams @ [billing, shipping] = &['b', 's'].map(|letter| TenantTestNamespace::new(&installed, letter));
     let mut spec = store(&installed, 3, &[]);
     spec["replicator"] = json!({"retention": {"all": true}});
     let cluster = RaftClusterHandle::create(&installed, "events", &spec);
@@ -174,7 +174,7 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
             "{containers:?}"
         );
     }
-    assert_eq!(teams.each_ref().map(TeamNamespace::workers), workers);
+    assert_eq!(teams.each_ref().map(TenantTestNamespace::workers), workers);
 }
 
 pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing(
@@ -183,7 +183,7 @@ pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_noth
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
     let installed = OperatorInstallation::exclusive("rolling", images);
-    let team = TeamNamespace::new(&installed, 'b');
+    let team = TenantTestNamespace::new(&installed, 'b');
     watch(&installed, &[&team]);
     let cluster = RaftClusterHandle::create(&installed, "events", &store(&installed, 3, &[&team]));
     team.create_account();
@@ -230,7 +230,7 @@ pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_noth
 }
 
 /// Waits until the endpoint gets another request for each subject.
-fn until_all_subjects_go_on(team: &TeamNamespace) {
+fn until_all_subjects_go_on(team: &TenantTestNamespace) {
     let since = now_ms();
     eventually("another delivery for each subject", || {
         let requests = team.requests()?;
@@ -311,7 +311,7 @@ fn while_writing(toolbox: &ToolboxPod<'_>, work: impl FnOnce()) -> u32 {
     writing.join().unwrap()
 }
 
-fn until_progress(team: &TeamNamespace) {
+fn until_progress(team: &TenantTestNamespace) {
     let since = now_ms();
     eventually("another delivery", || {
         let last = team
@@ -325,7 +325,7 @@ fn until_progress(team: &TeamNamespace) {
     });
 }
 
-fn until_accepted(team: &TeamNamespace, expected: &BTreeMap<String, Vec<String>>) {
+fn until_accepted(team: &TenantTestNamespace, expected: &BTreeMap<String, Vec<String>>) {
     eventually("all operations in order", || {
         let taken = team.accepted()?;
         (taken == *expected)
@@ -334,7 +334,11 @@ fn until_accepted(team: &TeamNamespace, expected: &BTreeMap<String, Vec<String>>
     });
 }
 
-fn the_rejected_customer_is_parked(installed: &OperatorInstallation, team: &TeamNamespace, pending: u32) {
+fn the_rejected_customer_is_parked(
+    installed: &OperatorInstallation,
+    team: &TenantTestNamespace,
+    pending: u32,
+) {
     team.until("Degraded", true, "QueuesParked");
     eventually("the columns", || {
         let row = team.try_kubectl(&["get", "raftconsumer", "--no-headers"])?;
@@ -361,8 +365,8 @@ fn the_rejected_customer_is_parked(installed: &OperatorInstallation, team: &Team
 
 fn a_team_cannot_use_the_consumer_of_another(
     installed: &OperatorInstallation,
-    team: &TeamNamespace,
-    other: &TeamNamespace,
+    team: &TenantTestNamespace,
+    other: &TenantTestNamespace,
 ) {
     let theirs = other.consumer();
     for command in [
@@ -398,7 +402,7 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     let machines = KubeNodeFaultInjector::from_env();
     let s3 = requirements::go_binary(archives::BINARY);
     let installed = OperatorInstallation::new("consumer", images);
-    let team = TeamNamespace::new(&installed, 'b');
+    let team = TenantTestNamespace::new(&installed, 'b');
     watch(&installed, &[&team]);
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("backups")).unwrap();

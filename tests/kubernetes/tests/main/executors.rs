@@ -4,7 +4,7 @@
 use kubernetes_tests::containers;
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, small_spec};
-use kubernetes_tests::receiver::WebhookReceiverPod;
+use kubernetes_tests::receiver::HttpDeliveryReceiverPod;
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
@@ -18,9 +18,9 @@ const STATE_MACHINE: &str = "state-machine";
 pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = OperatorInstallation::new("http", images);
-    let receiver = WebhookReceiverPod::hanging(&installed, python);
+    let receiver = HttpDeliveryReceiverPod::hanging(&installed, python);
     let http = json!({
-        "url": WebhookReceiverPod::url(), "timeout": "1s", "retry": {"backoff": {"min": "100ms", "max": "1s"}},
+        "url": HttpDeliveryReceiverPod::url(), "timeout": "1s", "retry": {"backoff": {"min": "100ms", "max": "1s"}},
     });
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec(&json!({ "http": http })));
     cluster.until_ready(REPLICAS);

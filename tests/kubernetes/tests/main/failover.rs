@@ -90,7 +90,7 @@ pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &Im
     ] {
         let mut times = FailoverTimings::default();
         for _ in 0..requirements::rounds(3) {
-            let round = FailoverRound {
+            let round = LeaderFailoverTrial {
                 injector: &machines,
                 cluster: &cluster,
                 toolbox: &toolbox,
@@ -159,14 +159,14 @@ impl FailoverTimings {
 }
 
 /// Breaks and repairs a Kubernetes node with the leader.
-struct FailoverRound<'a> {
+struct LeaderFailoverTrial<'a> {
     injector: &'a KubeNodeFaultInjector,
     cluster: &'a RaftClusterHandle<'a>,
     toolbox: &'a ToolboxPod<'a>,
     spared: &'a str,
 }
 
-impl FailoverRound<'_> {
+impl LeaderFailoverTrial<'_> {
     /// Returns the term of the new leader.
     fn run(&self, fault: KubeNodeFault, times: &mut FailoverTimings) -> u64 {
         let (leader, machine) = self.leader_elsewhere();

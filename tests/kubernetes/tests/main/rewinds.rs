@@ -15,13 +15,13 @@ use test_support::requirements;
 use crate::archives::{BINARY, KEY, PORT, S3ServerProcess, SECRET, until_archived};
 
 /// An S3 server with the archive of a deleted cluster, which has two operations.
-pub(crate) struct OldArchive {
+pub(crate) struct DeletedClusterArchiveFixture {
     endpoint: String,
     _server: S3ServerProcess,
     _directory: TempDir,
 }
 
-impl OldArchive {
+impl DeletedClusterArchiveFixture {
     pub(crate) fn create(installed: &OperatorInstallation) -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("backups")).unwrap();
@@ -114,7 +114,7 @@ fn delete_with_volume(cluster: &RaftClusterHandle<'_>) {
 
 pub(crate) fn bootstrap_goes_behind_newer_operations_only_with_a_confirmation(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::new("rewind", images);
-    let archive = OldArchive::create(&installed);
+    let archive = DeletedClusterArchiveFixture::create(&installed);
     let mut spec = archive.erasing_spec();
     spec["archive"] = archive.written_at("new");
     spec["storage"]["retention"]["whenDeleted"] = json!("Retain");

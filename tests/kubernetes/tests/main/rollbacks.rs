@@ -4,12 +4,12 @@ use kubernetes_tests::command::{run, try_run, try_run_with};
 use kubernetes_tests::installation::{OPERATOR, OperatorInstallation, RELEASE};
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
-use kubernetes_tests::team::{self, TeamNamespace};
+use kubernetes_tests::team::{self, TenantTestNamespace};
 use kubernetes_tests::terminal::DocsCommandRunner;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
-use crate::rewinds::OldArchive;
+use crate::rewinds::DeletedClusterArchiveFixture;
 
 /// Version 0.3.0.
 const FOURTH: &str = "18241df4";
@@ -86,7 +86,7 @@ fn append(cluster: &RaftClusterHandle<'_>, data: &str) {
     });
 }
 
-fn until_delivered(team: &TeamNamespace, data: &str) {
+fn until_delivered(team: &TenantTestNamespace, data: &str) {
     eventually(&format!("the delivery of {data}"), || {
         let requests = team.requests()?;
         let is_delivered = requests.iter().any(|request| request.data == data);
@@ -103,7 +103,7 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
     let installed =
         OperatorInstallation::of_commit("return", images, THIRD, &["crds.keep=true", &third.values()]);
     skip_without_crd(&installed);
-    let team = TeamNamespace::new(&installed, 'b');
+    let team = TenantTestNamespace::new(&installed, 'b');
     let values = format!(
         "crds.keep=true,watchNamespaces={{{},{}}}",
         installed.namespace(),
@@ -114,7 +114,7 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
     let [of_third, of_fourth, of_current] = ["1", "2", "3"];
     until_operator(&installed, &images.operator);
 
-    let archive = OldArchive::create(&installed);
+    let archive = DeletedClusterArchiveFixture::create(&installed);
     let mut rule = team.rule();
     rule["prefixes"] = json!(["orders/"]);
     let mut spec = archive.erasing_spec();
@@ -171,7 +171,7 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
 }
 
 /// The effect of 0.2.0 of which the page on upgrades warns.
-fn until_deliveries_stop_unnoticed(cluster: &RaftClusterHandle<'_>, team: &TeamNamespace) {
+fn until_deliveries_stop_unnoticed(cluster: &RaftClusterHandle<'_>, team: &TenantTestNamespace) {
     until_pruned(cluster, "/access/prefixRules");
     until_pruned(cluster, "/bootstrap/archive/erase");
     cluster

@@ -38,7 +38,7 @@ pub enum AppendViolation {
 /// # Errors
 /// The first violation.
 pub fn check(attempts: &[RecordedAppend], log: &[LoggedOperation]) -> Result<(), AppendViolation> {
-    let mut positions = LogLookupTables::default();
+    let mut positions = AppendCheckLookupTables::default();
     for operation in log.iter().filter(|operation| !operation.subject.is_empty()) {
         if positions.by_data.insert(&operation.data, operation).is_some() {
             return Err(AppendViolation::Duplicated(operation.index));
@@ -54,13 +54,13 @@ pub fn check(attempts: &[RecordedAppend], log: &[LoggedOperation]) -> Result<(),
 }
 
 #[derive(Default)]
-struct LogLookupTables<'a> {
+struct AppendCheckLookupTables<'a> {
     by_data: BTreeMap<&'a Bytes, &'a LoggedOperation>,
     /// Ascending indexes.
     by_subject: BTreeMap<&'a str, Vec<u64>>,
 }
 
-impl LogLookupTables<'_> {
+impl AppendCheckLookupTables<'_> {
     fn of(&self, subject: &str) -> &[u64] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }

@@ -1,10 +1,10 @@
 //! The clients. Some use an SDK. Of the others, half retry in a session, and half with idempotency keys.
 
-use super::frontier::CommitFrontier;
-use super::sdk_client::SdkAccountClient;
+use super::frontier::HighestObservedCommitIndex;
+use super::sdk_client::SdkConditionalAppendClient;
 use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, value};
 use crate::address::ServiceAddress;
-use crate::drivers::{BuiltSdkDriver, SdkLanguage};
+use crate::drivers::{BuiltSdkTestDriver, SdkLanguage};
 use crate::real_time::micros_since;
 use crate::{api, events, load};
 use raftlog_proto::reason::{self, Retry};
@@ -29,30 +29,30 @@ const ACCOUNTS: u32 = 4;
 
 /// Running clients.
 #[derive(Debug)]
-pub struct AccountWorkload {
+pub struct ConditionalAppendWorkload {
     stop: Arc<AtomicBool>,
     has_used_read_many: Arc<AtomicBool>,
     clients: JoinSet<Vec<RecordedAppend>>,
 }
 
-struct AccountClient {
+struct ConditionalAppendTestClient {
     name: String,
-    sdk: Option<(SdkLanguage, SdkAccountClient)>,
+    sdk: Option<(SdkLanguage, SdkConditionalAppendClient)>,
     has_session: bool,
     nodes: Vec<OperationsClient<Channel>>,
     logs: Vec<OperationLogClient<Channel>>,
-    frontier: Arc<CommitFrontier>,
+    frontier: Arc<HighestObservedCommitIndex>,
     has_used_read_many: Arc<AtomicBool>,
     random: ChaCha8Rng,
     stop: Arc<AtomicBool>,
 }
 
-impl AccountWorkload {
+impl ConditionalAppendWorkload {
     /// Starts the clients of these nodes and replicators. They pause for up to `pause_max` between submissions. Times are relative to
     /// `began`.
     pub fn start(
         pods: &[(u32, ServiceAddress, ServiceAddress)],
-        sdks: Vec<(SdkLanguage, BuiltSdkDriver)>,
+        sdks: Vec<(SdkLanguage, BuiltSdkTestDriver)>,
         began: Instant,
         seed: u64,
         pause_max: Duration,
@@ -66,16 +66,16 @@ impl AccountWorkload {
         let addresses: Vec<String> = pods.iter().map(|(_, node, _)| node.to_string()).collect();
         let mut sdks = sdks.into_iter().flat_map(|(sdk, built)| {
             std::iter::repeat_n(
-                (sdk, SdkAccountClient::new(built.start(&addresses))),
+                (sdk, SdkConditionalAppendClient::new(built.start(&addresses))),
                 CLIENTS_PER_SDK,
             )
         });
         let stop = Arc::new(AtomicBool::new(false));
-        let frontier = Arc::new(CommitFrontier::default());
+        let frontier = Arc::new(HighestObservedCommitIndex::default());
         let has_used_read_many = Arc::new(AtomicBool::new(false));
         let mut clients = JoinSet::new();
         for number in 1..=CLIENTS {
-            let client = AccountClient {
+            let client = ConditionalAppendTestClient {
                 name: format!("accounts-{number}"),
                 sdk: sdks.next(),
                 has_session: number % 2 == 0,
@@ -110,7 +110,7 @@ impl AccountWorkload {
     }
 }
 
-impl AccountClient {
+impl ConditionalAppendTestClient {
     async fn run(mut self, began: Instant, pause_max: Duration) -> Vec<RecordedAppend> {
         let mut attempts = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {

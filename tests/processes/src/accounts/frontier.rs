@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The highest index that any client knows to be committed.
 #[derive(Debug, Default)]
-pub(super) struct CommitFrontier(AtomicU64);
+pub(super) struct HighestObservedCommitIndex(AtomicU64);
 
-impl CommitFrontier {
+impl HighestObservedCommitIndex {
     pub(super) fn advance(&self, index: u64) {
         self.0.fetch_max(index, Ordering::SeqCst);
     }
@@ -38,7 +38,7 @@ mod tests {
     #[tokio::test]
     #[should_panic(expected = "a load of later is stale")]
     async fn load_behind_an_earlier_load_is_found() {
-        let frontier = CommitFrontier::default();
+        let frontier = HighestObservedCommitIndex::default();
         frontier.advance(1);
         frontier.check("earlier", async { Some(((), 2)) }).await;
         frontier.check("later", async { Some(((), 1)) }).await;

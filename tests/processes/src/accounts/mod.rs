@@ -9,7 +9,7 @@ mod frontier;
 mod sdk_client;
 
 pub use check::{AppendViolation, check};
-pub use clients::AccountWorkload;
+pub use clients::ConditionalAppendWorkload;
 
 use raftlog_proto::v1::AppendSubmission;
 

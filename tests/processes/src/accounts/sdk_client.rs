@@ -9,20 +9,20 @@ use raftlog_proto::v1::AppendSubmission;
 use serde_json::{Value, json};
 
 use super::{RecordedAppendOutcome, value};
-use crate::drivers::SdkDriver;
+use crate::drivers::SdkTestDriver;
 
 /// Shorter than many faults, so that calls time out.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(super) struct SdkAccountClient {
-    driver: Arc<SdkDriver>,
+pub(super) struct SdkConditionalAppendClient {
+    driver: Arc<SdkTestDriver>,
     /// For each subject, the index of the last operation that was read. The next read begins there.
     last_read: BTreeMap<String, u64>,
 }
 
-impl SdkAccountClient {
-    pub(super) fn new(driver: SdkDriver) -> Self {
+impl SdkConditionalAppendClient {
+    pub(super) fn new(driver: SdkTestDriver) -> Self {
         Self {
             driver: Arc::new(driver),
             last_read: BTreeMap::new(),

@@ -10,19 +10,19 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::rust::{items, number, text};
-use super::rust_workers::ScriptedWorkers;
+use super::rust_workers::ScriptedConsumerWorkers;
 use crate::binaries;
 use crate::process::TestProcess;
 
 #[derive(Debug)]
-pub(super) struct RaftctlDeliverDriver {
+pub(super) struct RaftctlDeliverTestDriver {
     addresses: String,
-    workers: Arc<ScriptedWorkers>,
+    workers: Arc<ScriptedConsumerWorkers>,
 }
 
-impl RaftctlDeliverDriver {
+impl RaftctlDeliverTestDriver {
     pub(super) fn new(addresses: String) -> Self {
-        let workers = ScriptedWorkers::new();
+        let workers = ScriptedConsumerWorkers::new();
         Self { addresses, workers }
     }
 
@@ -64,7 +64,7 @@ impl RaftctlDeliverDriver {
     }
 }
 
-async fn handle(workers: Arc<ScriptedWorkers>, headers: HeaderMap) -> StatusCode {
+async fn handle(workers: Arc<ScriptedConsumerWorkers>, headers: HeaderMap) -> StatusCode {
     let delivery = {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let index = header("raftlog-index").and_then(|index| index.parse::<u64>().ok());

@@ -48,21 +48,21 @@ pub enum SdkLanguage {
 
 /// A client of an SDK.
 #[derive(Debug)]
-pub struct SdkDriver(SdkDriverBackend);
+pub struct SdkTestDriver(SdkTestDriverBackend);
 
 #[derive(Debug)]
-enum SdkDriverBackend {
-    Rust(rust::RustSdkDriver),
-    Process(Box<process::SdkDriverProcess>),
-    Deliver(deliver::RaftctlDeliverDriver),
+enum SdkTestDriverBackend {
+    Rust(rust::RustSdkTestDriver),
+    Process(Box<process::SdkTestDriverProcess>),
+    Deliver(deliver::RaftctlDeliverTestDriver),
 }
 
 /// An SDK whose driver is built.
 #[derive(Debug)]
-pub struct BuiltSdkDriver(SdkDriverProgram);
+pub struct BuiltSdkTestDriver(SdkTestDriverProgram);
 
 #[derive(Debug)]
-enum SdkDriverProgram {
+enum SdkTestDriverProgram {
     Rust,
     Process(Box<Command>),
     Deliver,
@@ -73,23 +73,23 @@ impl SdkLanguage {
     pub const ALL: [Self; 3] = [Self::Rust, Self::Go, Self::Python];
 
     /// Builds the driver, which may need the host's network. Skips the test if the toolchain is missing.
-    pub fn build(self) -> BuiltSdkDriver {
+    pub fn build(self) -> BuiltSdkTestDriver {
         match self {
-            Self::Rust => BuiltSdkDriver(SdkDriverProgram::Rust),
-            Self::Go => BuiltSdkDriver::process(Command::new(crate::go::driver())),
-            Self::Python => BuiltSdkDriver::python(&PythonInterpreter::find(), &[]),
+            Self::Rust => BuiltSdkTestDriver(SdkTestDriverProgram::Rust),
+            Self::Go => BuiltSdkTestDriver::process(Command::new(crate::go::driver())),
+            Self::Python => BuiltSdkTestDriver::python(&PythonInterpreter::find(), &[]),
         }
     }
 }
 
-impl BuiltSdkDriver {
+impl BuiltSdkTestDriver {
     fn process(command: Command) -> Self {
-        Self(SdkDriverProgram::Process(Box::new(command)))
+        Self(SdkTestDriverProgram::Process(Box::new(command)))
     }
 
     /// `raftctl deliver`, which has only the calls about workers. A delivery has only `handler`, `index` and `subject`.
     pub fn deliver() -> Self {
-        Self(SdkDriverProgram::Deliver)
+        Self(SdkTestDriverProgram::Deliver)
     }
 
     /// The driver for Python. With the flag `--blocking` it uses `Client` instead of `AsyncClient`.
@@ -109,21 +109,23 @@ impl BuiltSdkDriver {
     }
 
     /// Starts a client of these nodes, each `HOST:PORT`.
-    pub fn start(self, addresses: &[String]) -> SdkDriver {
+    pub fn start(self, addresses: &[String]) -> SdkTestDriver {
         let addresses = addresses.join(",");
-        SdkDriver(match self.0 {
-            SdkDriverProgram::Rust => SdkDriverBackend::Rust(rust::RustSdkDriver::new(&addresses)),
-            SdkDriverProgram::Process(command) => {
-                SdkDriverBackend::Process(Box::new(process::SdkDriverProcess::start(*command, &addresses)))
+        SdkTestDriver(match self.0 {
+            SdkTestDriverProgram::Rust => {
+                SdkTestDriverBackend::Rust(rust::RustSdkTestDriver::new(&addresses))
             }
-            SdkDriverProgram::Deliver => {
-                SdkDriverBackend::Deliver(deliver::RaftctlDeliverDriver::new(addresses))
+            SdkTestDriverProgram::Process(command) => SdkTestDriverBackend::Process(Box::new(
+                process::SdkTestDriverProcess::start(*command, &addresses),
+            )),
+            SdkTestDriverProgram::Deliver => {
+                SdkTestDriverBackend::Deliver(deliver::RaftctlDeliverTestDriver::new(addresses))
             }
         })
     }
 }
 
-impl SdkDriver {
+impl SdkTestDriver {
     /// Makes a call, which the SDK has to end after `timeout`.
     ///
     /// # Panics
@@ -133,9 +135,9 @@ impl SdkDriver {
         const MARGIN: Duration = Duration::from_mins(1);
         let response = async {
             match &self.0 {
-                SdkDriverBackend::Rust(clients) => clients.call(&call, timeout).await,
-                SdkDriverBackend::Deliver(copies) => Box::pin(copies.call(&call)).await,
-                SdkDriverBackend::Process(running) => {
+                SdkTestDriverBackend::Rust(clients) => clients.call(&call, timeout).await,
+                SdkTestDriverBackend::Deliver(copies) => Box::pin(copies.call(&call)).await,
+                SdkTestDriverBackend::Process(running) => {
                     call["timeout_ms"] = json!(timeout.as_millis());
                     running.call(call.clone()).await
                 }

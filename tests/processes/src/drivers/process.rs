@@ -14,14 +14,14 @@ use tokio::sync::oneshot;
 type PendingDriverCalls = Arc<Mutex<Option<BTreeMap<u64, oneshot::Sender<Value>>>>>;
 
 #[derive(Debug)]
-pub(super) struct SdkDriverProcess {
+pub(super) struct SdkTestDriverProcess {
     input: tokio::sync::Mutex<ChildStdin>,
     waiting: PendingDriverCalls,
     calls: AtomicU64,
     _process: Child,
 }
 
-impl SdkDriverProcess {
+impl SdkTestDriverProcess {
     pub(super) fn start(command: std::process::Command, addresses: &str) -> Self {
         let mut command = Command::from(command);
         command

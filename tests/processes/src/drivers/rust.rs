@@ -11,22 +11,22 @@ use raftlog_client::{
 use raftlog_proto::reason;
 use serde_json::{Value, json};
 
-use super::rust_workers::ScriptedWorkers;
+use super::rust_workers::ScriptedConsumerWorkers;
 
 /// Has a client for each timeout, because the timeout is an option of the client.
 #[derive(Debug)]
-pub(super) struct RustSdkDriver {
+pub(super) struct RustSdkTestDriver {
     endpoints: Vec<Endpoint>,
     by_timeout: Mutex<BTreeMap<Duration, Client>>,
-    workers: Arc<ScriptedWorkers>,
+    workers: Arc<ScriptedConsumerWorkers>,
 }
 
-impl RustSdkDriver {
+impl RustSdkTestDriver {
     pub(super) fn new(addresses: &str) -> Self {
         Self {
             endpoints: Endpoint::parse_list(addresses).expect("valid addresses"),
             by_timeout: Mutex::default(),
-            workers: ScriptedWorkers::new(),
+            workers: ScriptedConsumerWorkers::new(),
         }
     }
 

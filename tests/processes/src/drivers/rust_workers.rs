@@ -19,7 +19,7 @@ use crate::wait::WAIT_TIMEOUT;
 const BLOCK_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
-pub(super) struct ScriptedWorkers {
+pub(super) struct ScriptedConsumerWorkers {
     stops: Mutex<BTreeMap<String, Arc<Notify>>>,
     /// Takes the outcome of each handler, and is closed when that has ended.
     handlers: Mutex<Vec<mpsc::Sender<String>>>,
@@ -27,7 +27,7 @@ pub(super) struct ScriptedWorkers {
     deliveries: tokio::sync::Mutex<mpsc::UnboundedReceiver<Value>>,
 }
 
-impl ScriptedWorkers {
+impl ScriptedConsumerWorkers {
     pub(super) fn new() -> Arc<Self> {
         let (began, deliveries) = mpsc::unbounded_channel();
         Arc::new(Self {

@@ -4,14 +4,14 @@
 //! between two writes: after all requests that ended before the query began, other queries included, before all
 //! requests that began after its end, and where the key has the value in the response.
 
-use crate::history::{AckedOperation, IndeterminateOperation, OperationInLog};
+use crate::history::{AckedOperation, IndeterminateOperation, ObservedReplicatorOperation};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound;
 
 /// Operations of all clients.
 #[derive(Debug, Clone, Default)]
-pub struct KeyValueWrites {
+pub struct RecordedKeyValueWrites {
     /// Operations that were executed and acknowledged.
     pub acknowledged: Vec<AckedOperation>,
     /// Operations without a response.
@@ -20,7 +20,7 @@ pub struct KeyValueWrites {
 
 /// A query for the value of a key, and its response. Times are in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyValueQuery {
+pub struct RecordedKeyValueQuery {
     /// The node.
     pub node: u32,
     /// The key.
@@ -48,7 +48,7 @@ pub enum KeyValueViolation {
     /// A query has no position between the writes.
     Query {
         /// The query.
-        query: Box<KeyValueQuery>,
+        query: Box<RecordedKeyValueQuery>,
         /// The operation after which its position has to be.
         after: u64,
         /// The operation before which its position has to be.
@@ -64,9 +64,9 @@ type KeyVersions = BTreeMap<u64, Option<String>>;
 /// # Errors
 /// The first violation.
 pub fn check(
-    log: &[OperationInLog],
-    written: &KeyValueWrites,
-    queries: &[KeyValueQuery],
+    log: &[ObservedReplicatorOperation],
+    written: &RecordedKeyValueWrites,
+    queries: &[RecordedKeyValueQuery],
 ) -> Result<(), KeyValueViolation> {
     let (results, histories) = replay(log);
     for response in &written.acknowledged {
@@ -85,7 +85,7 @@ pub fn check(
 }
 
 /// Returns the last value of every key.
-pub fn values(log: &[OperationInLog]) -> BTreeMap<String, Option<String>> {
+pub fn values(log: &[ObservedReplicatorOperation]) -> BTreeMap<String, Option<String>> {
     let (_, histories) = replay(log);
     let last = |values: KeyVersions| values.into_values().next_back().flatten();
     histories
@@ -94,7 +94,7 @@ pub fn values(log: &[OperationInLog]) -> BTreeMap<String, Option<String>> {
         .collect()
 }
 
-fn replay(log: &[OperationInLog]) -> (BTreeMap<u64, String>, BTreeMap<String, KeyVersions>) {
+fn replay(log: &[ObservedReplicatorOperation]) -> (BTreeMap<u64, String>, BTreeMap<String, KeyVersions>) {
     let mut results = BTreeMap::new();
     let mut histories = BTreeMap::<String, KeyVersions>::new();
     for logged in log {
@@ -126,12 +126,12 @@ fn replay(log: &[OperationInLog]) -> (BTreeMap<u64, String>, BTreeMap<String, Ke
 /// Assigns the first possible position to each query, in order of their beginnings. That leaves the most room for later
 /// queries.
 fn check_queries(
-    log: &[OperationInLog],
-    written: &KeyValueWrites,
-    queries: &[KeyValueQuery],
+    log: &[ObservedReplicatorOperation],
+    written: &RecordedKeyValueWrites,
+    queries: &[RecordedKeyValueQuery],
     histories: &BTreeMap<String, KeyVersions>,
 ) -> Result<(), KeyValueViolation> {
-    let mut queries: Vec<&KeyValueQuery> = queries.iter().collect();
+    let mut queries: Vec<&RecordedKeyValueQuery> = queries.iter().collect();
     queries.sort_by_key(|query| query.began_micros);
     let mut ended: BinaryHeap<Reverse<(u64, u64)>> = written
         .acknowledged
@@ -167,7 +167,7 @@ fn check_queries(
 }
 
 /// Returns the first operation, from `from` on, after which the key has the value in the response.
-fn position_of(query: &KeyValueQuery, from: u64, values: Option<&KeyVersions>) -> Option<u64> {
+fn position_of(query: &RecordedKeyValueQuery, from: u64, values: Option<&KeyVersions>) -> Option<u64> {
     let empty = KeyVersions::new();
     let values = values.unwrap_or(&empty);
     let at_first = values
@@ -185,7 +185,7 @@ fn position_of(query: &KeyValueQuery, from: u64, values: Option<&KeyVersions>) -
 
 /// Returns, for each submission time of an operation in the log, the lowest index of all operations that were submitted
 /// then or later.
-fn beginnings(log: &[OperationInLog], written: &KeyValueWrites) -> BTreeMap<u64, u64> {
+fn beginnings(log: &[ObservedReplicatorOperation], written: &RecordedKeyValueWrites) -> BTreeMap<u64, u64> {
     let at: BTreeMap<_, u64> = log.iter().map(|logged| (&logged.data, logged.index)).collect();
     let acknowledged = written
         .acknowledged
@@ -211,11 +211,11 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn log() -> Vec<OperationInLog> {
+    fn log() -> Vec<ObservedReplicatorOperation> {
         ["put a 1", "cas a 1 2", "put b 1", "cas a 1 3", "put a 4"]
             .into_iter()
             .zip(1..)
-            .map(|(data, index)| OperationInLog {
+            .map(|(data, index)| ObservedReplicatorOperation {
                 index,
                 term: 1,
                 data: Bytes::from_static(data.as_bytes()),
@@ -224,9 +224,9 @@ mod tests {
     }
 
     /// Each operation lasts from 100 times its index until 50 later. "put b 1" has no response.
-    fn written() -> KeyValueWrites {
+    fn written() -> RecordedKeyValueWrites {
         let results = [Some("ok"), Some("ok"), None, Some("value 2"), None];
-        let response = |logged: &OperationInLog, result: Option<&'static str>| AckedOperation {
+        let response = |logged: &ObservedReplicatorOperation, result: Option<&'static str>| AckedOperation {
             client: "c".into(),
             sequence: logged.index,
             data: logged.data.clone(),
@@ -242,7 +242,7 @@ mod tests {
             .map(|(logged, result)| response(logged, result))
             .collect();
         let unanswered = acknowledged.remove(2);
-        KeyValueWrites {
+        RecordedKeyValueWrites {
             acknowledged,
             indeterminate: vec![IndeterminateOperation {
                 data: unanswered.data,
@@ -251,8 +251,8 @@ mod tests {
         }
     }
 
-    fn query(key: &str, value: Option<&str>, index: u64, times: (u64, u64)) -> KeyValueQuery {
-        KeyValueQuery {
+    fn query(key: &str, value: Option<&str>, index: u64, times: (u64, u64)) -> RecordedKeyValueQuery {
+        RecordedKeyValueQuery {
             node: 1,
             key: key.into(),
             value: value.map(str::to_owned),

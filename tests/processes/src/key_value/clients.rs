@@ -1,9 +1,9 @@
 //! Clients of a key-value store: writers for a [`WriteWorkload`](crate::load::WriteWorkload), and query clients.
 
-use super::KeyValueQuery;
+use super::RecordedKeyValueQuery;
 use crate::address::ServiceAddress;
 use crate::api;
-use crate::load::CommandGenerator;
+use crate::load::StateMachineCommandGenerator;
 use crate::real_time::micros_since;
 use bytes::Bytes;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -33,7 +33,7 @@ pub struct KeyValueWriteGenerator {
     pending: Option<(String, String)>,
 }
 
-impl CommandGenerator for KeyValueWriteGenerator {
+impl StateMachineCommandGenerator for KeyValueWriteGenerator {
     fn next(&mut self, client: &str, sequence: u64, random: &mut ChaCha8Rng) -> Bytes {
         let key = key(random.random_range(0..KEYS));
         let value = format!("{client}/{sequence}");
@@ -60,26 +60,26 @@ impl CommandGenerator for KeyValueWriteGenerator {
 
 /// Clients that query random keys through random nodes.
 #[derive(Debug)]
-pub struct QueryClients {
+pub struct KeyValueQueryClients {
     stop: Arc<AtomicBool>,
-    clients: JoinSet<Vec<KeyValueQuery>>,
+    clients: JoinSet<Vec<RecordedKeyValueQuery>>,
 }
 
-struct QueryClient {
+struct KeyValueQueryClient {
     nodes: Vec<(u32, OperationsClient<Channel>)>,
     random: ChaCha8Rng,
     began: Instant,
     stop: Arc<AtomicBool>,
 }
 
-impl QueryClients {
+impl KeyValueQueryClients {
     /// Starts `count` clients. Times are relative to `began`.
     pub fn start(nodes: &[(u32, ServiceAddress)], count: u64, began: Instant, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let mut clients = JoinSet::new();
         for number in 1..=count {
             let nodes = nodes.iter().map(|&(node, at)| (node, api::operations(at)));
-            let client = QueryClient {
+            let client = KeyValueQueryClient {
                 nodes: nodes.collect(),
                 random: ChaCha8Rng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(number)),
                 began,
@@ -94,7 +94,7 @@ impl QueryClients {
     ///
     /// # Panics
     /// When a response is not a value.
-    pub async fn finish(mut self) -> Vec<KeyValueQuery> {
+    pub async fn finish(mut self) -> Vec<RecordedKeyValueQuery> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
         while let Some(queries) = self.clients.join_next().await {
@@ -104,8 +104,8 @@ impl QueryClients {
     }
 }
 
-impl QueryClient {
-    async fn run(mut self) -> Vec<KeyValueQuery> {
+impl KeyValueQueryClient {
+    async fn run(mut self) -> Vec<RecordedKeyValueQuery> {
         let mut all = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
             // A query that fails or takes too long is ignored.
@@ -116,7 +116,7 @@ impl QueryClient {
         all
     }
 
-    async fn query(&mut self) -> Option<KeyValueQuery> {
+    async fn query(&mut self) -> Option<RecordedKeyValueQuery> {
         let key = key(self.random.random_range(0..KEYS));
         let at = self.random.random_range(0..self.nodes.len());
         let (node, client) = self.nodes.get_mut(at).expect("the index is in range");
@@ -128,7 +128,7 @@ impl QueryClient {
             value.is_some() || text == "none",
             "an answer to 'get {key}': {text}"
         );
-        Some(KeyValueQuery {
+        Some(RecordedKeyValueQuery {
             node: *node,
             key,
             value,

@@ -3,5 +3,5 @@
 mod check;
 mod clients;
 
-pub use check::{KeyValueQuery, KeyValueViolation, KeyValueWrites, check, values};
-pub use clients::{KeyValueWriteGenerator, QueryClients, key};
+pub use check::{KeyValueViolation, RecordedKeyValueQuery, RecordedKeyValueWrites, check, values};
+pub use clients::{KeyValueQueryClients, KeyValueWriteGenerator, key};

@@ -47,7 +47,7 @@ struct WriteWorkloadState {
 }
 
 /// The commands of a client for a state machine. The client waits for each result.
-pub trait CommandGenerator: Send {
+pub trait StateMachineCommandGenerator: Send {
     /// Returns the next operation, which must be unique.
     fn next(&mut self, client: &str, sequence: u64, random: &mut ChaCha8Rng) -> Bytes;
     /// Receives the result of the last operation.
@@ -57,7 +57,7 @@ pub trait CommandGenerator: Send {
 /// A client with a session. It retries each operation with the same sequence until it is acknowledged.
 struct WriteWorkloadClient {
     id: String,
-    commands: Option<Box<dyn CommandGenerator>>,
+    commands: Option<Box<dyn StateMachineCommandGenerator>>,
     endpoints: Vec<OperationsClient<Channel>>,
     random: ChaCha8Rng,
     shared: Arc<WriteWorkloadState>,
@@ -82,7 +82,7 @@ impl WriteWorkload {
     }
 
     /// Like [`WriteWorkload::start_with_pauses`], with commands for a state machine.
-    pub fn start_with_commands<C: CommandGenerator + 'static>(
+    pub fn start_with_commands<C: StateMachineCommandGenerator + 'static>(
         name: &str,
         nodes: &[ServiceAddress],
         clients: u64,
@@ -101,7 +101,7 @@ impl WriteWorkload {
         clients: u64,
         seed: u64,
         pause_max: Duration,
-        commands: impl Fn() -> Option<Box<dyn CommandGenerator>>,
+        commands: impl Fn() -> Option<Box<dyn StateMachineCommandGenerator>>,
     ) -> Self {
         let began = Instant::now();
         let shared = Arc::new(WriteWorkloadState {

@@ -1,7 +1,7 @@
 //! Nodes whose addresses change, and names that cannot be resolved.
 
 use processes::binaries;
-use processes::cluster::{NamespaceHost, TestCluster, TestClusterConfig};
+use processes::cluster::{LinuxNamespaceHost, TestCluster, TestClusterConfig};
 use processes::process;
 use processes::wait::eventually;
 use std::fs;
@@ -161,7 +161,7 @@ async fn a_leader_is_elected_while_names_cannot_be_resolved() {
         sources.display()
     );
     let launcher = ["unshare", "--mount", "sh", "-c", &script, "sh"];
-    let host = NamespaceHost {
+    let host = LinuxNamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: launcher.map(str::to_owned).to_vec(),

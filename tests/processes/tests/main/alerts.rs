@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use processes::cluster::{NamespaceHost, TestCluster, TestClusterConfig};
+use processes::cluster::{LinuxNamespaceHost, TestCluster, TestClusterConfig};
 use processes::http;
 use processes::load::WriteWorkload;
 use processes::process::TestProcess;
@@ -260,7 +260,7 @@ async fn alerts_fire_for_certificates_and_connections() {
     let (mut options, certificates) = situations::secured(directory.path(), "clients: allow");
     let week = Duration::from_hours(7 * 24);
     certificates.issue_for_members_at(SystemTime::now() + week - raftlog_tls::ca::VALIDITY);
-    let host = NamespaceHost {
+    let host = LinuxNamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: ["sh", "-c", r#"ulimit -n 256 && exec "$@""#, "sh"]

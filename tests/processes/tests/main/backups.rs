@@ -3,7 +3,7 @@
 use processes::api;
 use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::history::OperationInLog;
+use processes::history::ObservedReplicatorOperation;
 use processes::process::{self, FinishedProcess};
 use processes::volume::TestVolume;
 use processes::wait::eventually;
@@ -48,7 +48,7 @@ async fn add(cluster: &mut TestCluster, node: u32) {
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
 }
 
-fn hash_of(log: &[OperationInLog]) -> String {
+fn hash_of(log: &[ObservedReplicatorOperation]) -> String {
     let hash = log.iter().fold(0, |before, logged| {
         running_hash(
             before,

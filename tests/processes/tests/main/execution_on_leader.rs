@@ -2,7 +2,7 @@
 
 use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::history::OperationInLog;
+use processes::history::ObservedReplicatorOperation;
 use processes::seed;
 use processes::wait::eventually;
 use raftlog_proto::v1::{SubmitClientRequestRequest, WaitFor};
@@ -62,7 +62,7 @@ fn parse_leadership_line(node: u32, line: &str) -> Option<LeaderTermExecutions> 
 
 /// Checks that operations are executed in order and without gaps. Only operations after the mark at which a leader
 /// starts may be repeated.
-fn check(leaderships: &[LeaderTermExecutions], log: &[OperationInLog]) {
+fn check(leaderships: &[LeaderTermExecutions], log: &[ObservedReplicatorOperation]) {
     let mut executed = 0;
     let mut after = 0;
     for leadership in leaderships {

@@ -1,9 +1,9 @@
 //! `raftctl explain` reports the causes of real failures.
 
 use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
-use processes::links::LinkPacketLosses;
+use processes::links::InjectedPacketLosses;
 use processes::machines::{ExampleStateMachine, StateMachineProcesses};
-use processes::network::{self, NamespaceNetwork};
+use processes::network::{self, LinuxNamespaceNetwork};
 use processes::process::FinishedProcess;
 use processes::volume::TestVolume;
 use processes::wait::eventually;
@@ -371,7 +371,7 @@ async fn explain_names_mistakes_with_tls_and_access_rules() {
 fn explain_names_partitions() {
     // Builds the binaries before this thread leaves the host's network.
     processes::binaries::path("raft-node");
-    let mut network = NamespaceNetwork::make(3, 16);
+    let mut network = LinuxNamespaceNetwork::make(3, 16);
     network::runtime().block_on(async {
         let mut cluster = TestCluster::prepare(TestClusterConfig {
             hosts: network.hosts(),
@@ -383,7 +383,7 @@ fn explain_names_partitions() {
             .await;
         cluster.start_all();
         cluster.wait_until_ready().await;
-        let mut losses = LinkPacketLosses::default();
+        let mut losses = InjectedPacketLosses::default();
         let mut cut = |a, b| {
             losses.lose((a, b), 100);
             losses.lose((b, a), 100);
@@ -400,7 +400,7 @@ fn explain_names_partitions() {
             &explained(&cluster, &[], &["no-leader-disconnected"]).await,
             &["cannot reach each other"],
         );
-        network.set_losses(&LinkPacketLosses::default());
+        network.set_losses(&InjectedPacketLosses::default());
         explained(&cluster, &[], &[]).await;
     });
 }

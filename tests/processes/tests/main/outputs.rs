@@ -36,13 +36,13 @@ pub(crate) async fn expect(cluster: &TestCluster, node: u32, from_index: u64, ex
     assert_eq!(found, expected);
 }
 
-struct OutputClusterFixture {
+struct StateMachineOutputFixture {
     cluster: TestCluster,
     machines: Vec<RestartableProcess>,
     directory: TempDir,
 }
 
-impl OutputClusterFixture {
+impl StateMachineOutputFixture {
     async fn start(nodes: u32) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let url = format!("unix://{}/{{node}}", directory.path().display());
@@ -121,7 +121,7 @@ impl OutputClusterFixture {
 
 #[test_support::test]
 async fn each_expiry_is_appended_once_and_mailed_through_kills_of_leaders_and_state_machines() {
-    let mut members = OutputClusterFixture::start(3).await;
+    let mut members = StateMachineOutputFixture::start(3).await;
     for seat in ["A", "B"] {
         members.hold(&format!("{seat}1")).await;
         let leader = members.cluster.leader().await;
@@ -175,7 +175,7 @@ async fn each_expiry_is_appended_once_and_mailed_through_kills_of_leaders_and_st
 
 #[test_support::test]
 async fn numbers_continue_after_a_restore_a_recovery_and_a_backup_and_version_2_gets_no_output() {
-    let mut members = OutputClusterFixture::start(1).await;
+    let mut members = StateMachineOutputFixture::start(1).await;
     // Each reservation takes three indexes: the hold, a tick, and the output.
     members.hold("A").await;
     expect(&members.cluster, 1, 1, &["expired/A ada"]).await;

@@ -2,7 +2,7 @@
 
 use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::linearizability::ClientHistory;
+use processes::linearizability::LinearizabilityHistory;
 use processes::readers::ReadWorkload;
 use processes::seed;
 use processes::wait::eventually;
@@ -54,7 +54,7 @@ async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
         read.reads.len()
     );
     assert_eq!(asked, numbers.iter().copied().collect(), "every node answers");
-    let history = ClientHistory {
+    let history = LinearizabilityHistory {
         acknowledged: told.acknowledged,
         indeterminate: told.indeterminate,
         reads: [read.reads, read.queries].concat(),

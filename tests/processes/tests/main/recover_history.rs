@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use processes::cluster::TestCluster;
-use processes::history::OperationInLog;
+use processes::history::ObservedReplicatorOperation;
 use processes::process::FinishedProcess;
 use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
@@ -16,7 +16,7 @@ use crate::sealed_history::{chunks, event_store, fill};
 /// A cluster whose replicators have a chunk, and whose nodes have compacted their logs.
 struct HistoryRecoveryFixture {
     cluster: TestCluster,
-    history: Vec<OperationInLog>,
+    history: Vec<ObservedReplicatorOperation>,
     _volumes: BTreeMap<u32, TestVolume>,
 }
 
@@ -52,7 +52,7 @@ impl HistoryRecoveryFixture {
         copy(&earlier, self.cluster.node(1).directory());
     }
 
-    async fn commit(&mut self, operation: &str) -> Vec<OperationInLog> {
+    async fn commit(&mut self, operation: &str) -> Vec<ObservedReplicatorOperation> {
         self.cluster.start_all();
         self.cluster.wait_until_ready().await;
         self.cluster.raftctl(&["submit", operation]).await.expect(0, &[]);
@@ -99,7 +99,7 @@ impl HistoryRecoveryFixture {
 }
 
 /// Stops all processes with everything on disk, and returns the history.
-async fn stop(cluster: &mut TestCluster) -> Vec<OperationInLog> {
+async fn stop(cluster: &mut TestCluster) -> Vec<ObservedReplicatorOperation> {
     let mut logs = cluster.settled_logs(&cluster.numbers()).await;
     for node in cluster.numbers() {
         cluster.node(node).terminate().await;

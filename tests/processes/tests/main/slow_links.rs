@@ -25,12 +25,12 @@ const LATE_CALLS: u32 = 2_000;
 
 /// The latency and bandwidth limit that a relay applies to each direction of each connection.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct SlowLink {
+pub(crate) struct NetworkThrottleSettings {
     delay: Duration,
     time_per_byte: Duration,
 }
 
-impl SlowLink {
+impl NetworkThrottleSettings {
     pub(crate) fn delayed(delay: Duration) -> Self {
         Self {
             delay,
@@ -98,9 +98,9 @@ async fn distinguish_slow_from_hanging(sdk: SdkLanguage) {
     let [appender, reader, watcher, mover] = [(); 4].map(|()| sdk.build());
     let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(3)).await;
     let leader = cluster.leader().await;
-    let megabit = SlowLink {
+    let megabit = NetworkThrottleSettings {
         time_per_byte: Duration::from_micros(8),
-        ..SlowLink::default()
+        ..NetworkThrottleSettings::default()
     };
     let slow = [megabit.to(cluster.address(leader)).await.0];
     let long = events::submission(&[("long", &"x".repeat(MEGABYTE))], &[]);
@@ -136,7 +136,9 @@ async fn distinguish_slow_from_hanging(sdk: SdkLanguage) {
 async fn a_client_keeps_its_connection_after_many_late_answers() {
     let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let delay = Duration::from_millis(300);
-    let (address, connections) = SlowLink::delayed(delay).to(cluster.address(1)).await;
+    let (address, connections) = NetworkThrottleSettings::delayed(delay)
+        .to(cluster.address(1))
+        .await;
     let endpoint = Endpoint::parse(&address).unwrap();
     let options = raftlog_client::Options {
         keep_alive: LONG,

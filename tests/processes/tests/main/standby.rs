@@ -8,7 +8,7 @@ use processes::{binaries, process};
 use serde_json::{Value, json};
 
 use crate::consumers::ConsumerHttpClient;
-use crate::slow_links::SlowLink;
+use crate::slow_links::NetworkThrottleSettings;
 
 const MAIN: u32 = 1;
 const STANDBY: u32 = 2;
@@ -65,8 +65,12 @@ async fn start_sites() -> TestCluster {
         .with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".into());
     let mut cluster = TestCluster::prepare(options).await;
-    let (main, _) = SlowLink::delayed(DELAY).to(cluster.address(MAIN)).await;
-    let (standby, _) = SlowLink::delayed(DELAY).to(cluster.address(STANDBY)).await;
+    let (main, _) = NetworkThrottleSettings::delayed(DELAY)
+        .to(cluster.address(MAIN))
+        .await;
+    let (standby, _) = NetworkThrottleSettings::delayed(DELAY)
+        .to(cluster.address(STANDBY))
+        .await;
     for (node, flag, value) in [
         (MAIN, "--peer", &format!("{MAIN}={main}")),
         (STANDBY, "--advertise", &standby),

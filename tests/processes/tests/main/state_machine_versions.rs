@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::diverged::InProcessStateMachine;
 use crate::outputs;
 
-/// The versions of [`VersionedAccountState`].
+/// The versions of [`VersionedAccountStateMachine`].
 const FIRST: u8 = 0;
 const DOUBLES: u8 = 1;
 const AUDITS: u8 = 2;
@@ -27,11 +27,11 @@ static SLOW_QUERIES: AtomicUsize = AtomicUsize::new(0);
 
 /// Each operation deposits its length, and emits a mail.
 #[derive(Default, Serialize, Deserialize)]
-struct VersionedAccountState<const VERSION: u8> {
+struct VersionedAccountStateMachine<const VERSION: u8> {
     balance: usize,
 }
 
-impl<const VERSION: u8> State for VersionedAccountState<VERSION> {
+impl<const VERSION: u8> State for VersionedAccountStateMachine<VERSION> {
     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
         self.balance += operation.data.len() * if VERSION == DOUBLES { 2 } else { 1 };
         if VERSION == AUDITS {
@@ -52,12 +52,12 @@ impl<const VERSION: u8> State for VersionedAccountState<VERSION> {
 
 /// A version that has renamed the field.
 #[derive(Default, Serialize, Deserialize)]
-struct RenamedFieldState<const ACCEPTS: bool> {
+struct RenamedFieldStateMachine<const ACCEPTS: bool> {
     #[serde(default)]
     funds: usize,
 }
 
-impl<const ACCEPTS: bool> State for RenamedFieldState<ACCEPTS> {
+impl<const ACCEPTS: bool> State for RenamedFieldStateMachine<ACCEPTS> {
     const ACCEPT_DROPPED: &[&str] = if ACCEPTS { &["balance"] } else { &[] };
 
     fn apply(&mut self, _: &AppliedOperation, _: &mut Timers) -> Vec<u8> {
@@ -69,13 +69,13 @@ impl<const ACCEPTS: bool> State for RenamedFieldState<ACCEPTS> {
     }
 }
 
-struct MixedVersionFixture {
+struct StateMachineUpgradeFixture {
     cluster: TestCluster,
     machines: BTreeMap<u32, InProcessStateMachine>,
     directory: TempDir,
 }
 
-impl MixedVersionFixture {
+impl StateMachineUpgradeFixture {
     /// Without state machines.
     async fn prepare(mut options: TestClusterConfig) -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -98,7 +98,7 @@ impl MixedVersionFixture {
     async fn start_with(options: TestClusterConfig) -> Self {
         let mut members = Self::prepare(options).await;
         for node in members.cluster.numbers() {
-            members.run::<VersionedAccountState<FIRST>>(node);
+            members.run::<VersionedAccountStateMachine<FIRST>>(node);
         }
         members.cluster.start_all();
         members.cluster.wait_until_ready().await;
@@ -191,14 +191,14 @@ const HEALTHY: &str = r#""healthy":true"#;
 
 #[test_support::test]
 async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_over() {
-    let mut members = MixedVersionFixture::start(3).await;
+    let mut members = StateMachineUpgradeFixture::start(3).await;
     let broken = members.cluster.leader().await;
     members.machines.remove(&broken);
     assert_eq!(members.responses(broken).await, ["3"; 2]);
 
     // A new replicator does not know the earlier results, so only the other members can tell.
     members.cluster.replicator(broken).terminate().await;
-    members.run::<VersionedAccountState<DOUBLES>>(broken);
+    members.run::<VersionedAccountStateMachine<DOUBLES>>(broken);
     members.cluster.replicator(broken).start();
     members.wait_for_health("results-differ").await;
     eventually("another node to lead", async || {
@@ -232,7 +232,7 @@ async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_ove
     members.wait_for_response(broken, "6").await;
     members.cluster.replicator(broken).terminate().await;
     for node in 1..=3 {
-        members.run::<VersionedAccountState<FIRST>>(node);
+        members.run::<VersionedAccountStateMachine<FIRST>>(node);
     }
     members.cluster.replicator(broken).start();
     members.wait_for_health(HEALTHY).await;
@@ -240,8 +240,8 @@ async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_ove
 
 #[test_support::test]
 async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it() {
-    let mut members = MixedVersionFixture::start(1).await;
-    members.add_member::<RenamedFieldState<false>>().await;
+    let mut members = StateMachineUpgradeFixture::start(1).await;
+    members.add_member::<RenamedFieldStateMachine<false>>().await;
     members.wait_for_health("dropped stored values of balance").await;
     members
         .cluster
@@ -267,7 +267,7 @@ async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it()
         .await
         .expect(0, &[]);
 
-    members.run::<RenamedFieldState<true>>(2);
+    members.run::<RenamedFieldStateMachine<true>>(2);
     members.wait_for_response(2, "0").await;
     members.wait_for_health(HEALTHY).await;
 }
@@ -277,13 +277,13 @@ async fn version_that_drops_values_on_all_running_members_keeps_working() {
     let options = TestClusterConfig::quick()
         .of(3)
         .with_node_flags(&["--snapshot-every-operations=2"]);
-    let mut members = MixedVersionFixture::start_with(options).await;
+    let mut members = StateMachineUpgradeFixture::start_with(options).await;
     members.cluster.node(3).kill().await;
     for node in [1, 2] {
         // An empty replicator restores the snapshot of its node.
         members.cluster.replicator(node).terminate().await;
         members.cluster.replicator(node).delete_directory();
-        members.run::<RenamedFieldState<false>>(node);
+        members.run::<RenamedFieldStateMachine<false>>(node);
         members.cluster.replicator(node).start();
     }
     members.wait_for_health("dropped stored values of balance").await;
@@ -305,8 +305,8 @@ async fn version_that_drops_values_on_all_running_members_keeps_working() {
 
 #[test_support::test]
 async fn slow_query_runs_on_one_member() {
-    let mut members = MixedVersionFixture::start(1).await;
-    members.add_member::<VersionedAccountState<FIRST>>().await;
+    let mut members = StateMachineUpgradeFixture::start(1).await;
+    members.add_member::<VersionedAccountStateMachine<FIRST>>().await;
     let mut request = tonic::Request::new(QueryRequest {
         query: "slow".into(),
         allow_stale: true,
@@ -321,8 +321,8 @@ async fn slow_query_runs_on_one_member() {
 
 #[test_support::test]
 async fn added_output_is_reported_and_repeats_no_other() {
-    let mut members = MixedVersionFixture::start(1).await;
-    members.run::<VersionedAccountState<AUDITS>>(1);
+    let mut members = StateMachineUpgradeFixture::start(1).await;
+    members.run::<VersionedAccountStateMachine<AUDITS>>(1);
     members.wait_for_health("outputs-differ").await;
     members.cluster.raftctl(&["submit", "c"]).await.expect(0, &[]);
     let expected = ["mail a", "mail bb", "audit a", "audit bb", "audit c", "mail c"];
@@ -335,7 +335,7 @@ async fn state_machine_that_is_added_later_is_warned_of_and_works_on_new_members
     for retention in ["--retain-all", "--retain-all=false"] {
         let mut options = TestClusterConfig::quick().of(1).with_node_flags(&[retention]);
         options.replicator_flags.push(retention.to_owned());
-        let mut members = MixedVersionFixture::prepare(options).await;
+        let mut members = StateMachineUpgradeFixture::prepare(options).await;
         let url = format!("--state-machine=unix://{}/1", members.directory.path().display());
         // `--log-format` is only a placeholder for the other flag.
         let flags = [
@@ -366,10 +366,10 @@ async fn state_machine_that_is_added_later_is_warned_of_and_works_on_new_members
                 .replicator(1)
                 .change_arguments(|it| it.replace(without, with));
         }
-        members.run::<VersionedAccountState<FIRST>>(1);
+        members.run::<VersionedAccountStateMachine<FIRST>>(1);
         members.cluster.start_all();
         outputs::expect(&members.cluster, 1, 1, &["mail a", "mail bb"]).await;
-        members.add_member::<VersionedAccountState<FIRST>>().await;
+        members.add_member::<VersionedAccountStateMachine<FIRST>>().await;
         assert!(members.has_warned_of_history(), "{retention}");
         members.machines.remove(&1);
         members.wait_for_response(2, "3").await;

@@ -161,9 +161,9 @@ fn seats_in_rust() -> Vec<String> {
     vec![binaries::path("seats").display().to_string()]
 }
 
-/// The operation `KEY MILLISECONDS` sets a timer. The query returns [`AlarmStateMachine::fired`].
+/// The operation `KEY MILLISECONDS` sets a timer. The query returns [`TimerTestStateMachine::fired`].
 #[derive(Default, Serialize, Deserialize)]
-struct AlarmStateMachine {
+struct TimerTestStateMachine {
     operations: u64,
     deadlines: BTreeMap<String, u64>,
     fired: Vec<FiredTimer>,
@@ -177,7 +177,7 @@ struct FiredTimer {
     position: (u64, u64),
 }
 
-impl State for AlarmStateMachine {
+impl State for TimerTestStateMachine {
     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
         self.operations += 1;
         let Some((key, after)) = str::from_utf8(&operation.data).unwrap().split_once(' ') else {
@@ -202,16 +202,16 @@ impl State for AlarmStateMachine {
     }
 }
 
-/// An [`AlarmStateMachine`] on its own runtime. When this is dropped, its connections break as if its process had been killed.
-struct AlarmServerHandle(Option<Runtime>);
+/// An [`TimerTestStateMachine`] on its own runtime. When this is dropped, its connections break as if its process had been killed.
+struct TimerStateMachineServer(Option<Runtime>);
 
-impl AlarmServerHandle {
+impl TimerStateMachineServer {
     fn start(listen: Listen) -> Self {
         let runtime = Runtime::new().unwrap();
         runtime.spawn(async move {
             serve_until(
                 &listen,
-                InMemory::<AlarmStateMachine>::default(),
+                InMemory::<TimerTestStateMachine>::default(),
                 std::future::pending(),
             )
             .await
@@ -220,15 +220,15 @@ impl AlarmServerHandle {
     }
 }
 
-impl Drop for AlarmServerHandle {
+impl Drop for TimerStateMachineServer {
     fn drop(&mut self) {
         self.0.take().unwrap().shutdown_background();
     }
 }
 
 impl TimerClusterFixture {
-    fn serve_alarms(&self) -> [AlarmServerHandle; 3] {
-        NODES.map(|node| AlarmServerHandle::start(self.listen(node)))
+    fn serve_alarms(&self) -> [TimerStateMachineServer; 3] {
+        NODES.map(|node| TimerStateMachineServer::start(self.listen(node)))
     }
 
     /// Waits until exactly these timers have fired, at the same position on every member, and returns the last.

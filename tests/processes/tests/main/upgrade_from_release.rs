@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::events::{self, append, request, submission};
-use processes::history::OperationInLog;
-use processes::key_value::{self, KeyValueWriteGenerator, KeyValueWrites};
+use processes::history::ObservedReplicatorOperation;
+use processes::key_value::{self, KeyValueWriteGenerator, RecordedKeyValueWrites};
 use processes::load::{WorkloadOutcomes, WriteWorkload};
 use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::process::{self, TestProcess};
@@ -65,10 +65,10 @@ async fn start_load(cluster: &TestCluster) -> WriteWorkload {
 }
 
 /// Checks the outcomes of the workload against all members, and returns their log.
-async fn check(cluster: &TestCluster, told: WorkloadOutcomes) -> Vec<OperationInLog> {
+async fn check(cluster: &TestCluster, told: WorkloadOutcomes) -> Vec<ObservedReplicatorOperation> {
     let mut logs = cluster.settled_logs(&[1, 2, 3]).await;
     assert_eq!(history::check(&told.acknowledged, &logs), Ok(()));
-    let submitted = KeyValueWrites {
+    let submitted = RecordedKeyValueWrites {
         acknowledged: told.acknowledged,
         indeterminate: told.indeterminate,
     };

@@ -46,7 +46,7 @@ pub(crate) enum NemesisFault {
 
 /// Faults that occur at the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FaultRound {
+pub(crate) struct NemesisFaultRound {
     pub(crate) faults: Vec<NemesisFault>,
     /// How long they last.
     pub(crate) duration: Duration,
@@ -91,7 +91,7 @@ impl FaultGenerator {
 
     /// Returns the next round. Half of the faults affect the leader, if it is known. No other pod is lost while a lost
     /// pod `is_replaced`, because the guarantees do not cover the loss of more disks than a minority has.
-    pub(crate) fn round(&mut self, leader: Option<u32>, is_replaced: bool) -> FaultRound {
+    pub(crate) fn round(&mut self, leader: Option<u32>, is_replaced: bool) -> NemesisFaultRound {
         let count = if self.random.random_bool(0.4) { 2 } else { 1 };
         let mut faults: Vec<NemesisFault> = (0..count).map(|_| self.fault(leader, is_replaced)).collect();
         // The last fault of a deck and the first of the next deck can be of the same kind.
@@ -104,7 +104,7 @@ impl FaultGenerator {
             duration += FULL_DISK_MORE;
         }
         let recovery_time = Duration::from_millis(self.random.random_range(0..2_000));
-        FaultRound {
+        NemesisFaultRound {
             faults,
             duration,
             recovery_time,
@@ -239,7 +239,7 @@ mod tests {
         nodes.iter().copied().collect()
     }
 
-    fn drawn(seed: u64, rounds: usize) -> Vec<FaultRound> {
+    fn drawn(seed: u64, rounds: usize) -> Vec<NemesisFaultRound> {
         let mut drawing = FaultGenerator::new(&[1, 2, 3, 4, 5], ChaCha8Rng::seed_from_u64(seed));
         (0..rounds).map(|_| drawing.round(Some(3), false)).collect()
     }
@@ -260,7 +260,7 @@ mod tests {
     }
 
     fn check_kinds(mut drawing: FaultGenerator, all: usize) {
-        let rounds: Vec<FaultRound> = (0..2 * all).map(|_| drawing.round(Some(3), false)).collect();
+        let rounds: Vec<NemesisFaultRound> = (0..2 * all).map(|_| drawing.round(Some(3), false)).collect();
         let faults = rounds.iter().flat_map(|round| &round.faults);
         let kinds: HashSet<_> = faults.take(all).map(std::mem::discriminant).collect();
         assert_eq!(kinds.len(), all, "{rounds:?}");
@@ -274,7 +274,7 @@ mod tests {
     fn one_pod_is_lost_at_a_time() {
         let mut drawing = FaultGenerator::new(&[1, 2, 3, 4, 5], ChaCha8Rng::seed_from_u64(1));
         let mut lost = |is_replaced| {
-            let rounds: Vec<FaultRound> = (0..2 * KINDS)
+            let rounds: Vec<NemesisFaultRound> = (0..2 * KINDS)
                 .map(|_| drawing.round(Some(3), is_replaced))
                 .collect();
             let faults = rounds.iter().flat_map(|round| &round.faults);

@@ -12,7 +12,7 @@ mod replacement;
 mod run;
 
 use processes::drivers::SdkLanguage;
-use processes::network::{self, NamespaceNetwork};
+use processes::network::{self, LinuxNamespaceNetwork};
 use processes::{binaries, seed};
 use run::{NemesisExecutorKind, NemesisRun};
 use std::collections::BTreeSet;
@@ -54,7 +54,7 @@ fn consumers_get_every_operation_in_order_under_faults() {
     let _turn = run_exclusively();
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
-    let network = NamespaceNetwork::make(consumers::NODES, 64);
+    let network = LinuxNamespaceNetwork::make(consumers::NODES, 64);
     network::runtime().block_on(consumers::run(network));
 }
 
@@ -68,7 +68,7 @@ fn run(test: &str, executor: NemesisExecutorKind) {
         .filter(|_| executor == NemesisExecutorKind::Log);
     let sdks = sdks.map(|sdk| (sdk, sdk.build())).collect();
     let length = length();
-    let network = NamespaceNetwork::make(NODES, disk_mebibytes(length.max(run::PROLONGED_MAX)));
+    let network = LinuxNamespaceNetwork::make(NODES, disk_mebibytes(length.max(run::PROLONGED_MAX)));
     let all: BTreeSet<u32> = (1..=NODES).collect();
     network::runtime().block_on(async {
         let run = NemesisRun::start(network, all, executor, sdks, seed, pause_max(length)).await;

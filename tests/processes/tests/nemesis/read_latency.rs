@@ -5,7 +5,7 @@ use processes::api;
 use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::links::between;
-use processes::network::{self, NamespaceNetwork};
+use processes::network::{self, LinuxNamespaceNetwork};
 use raftlog_proto::v1::operations_client::OperationsClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const DISK_MEBIBYTES: u32 = 200;
 const DELAY: Duration = Duration::from_millis(5);
 const QUERIES: usize = 300;
 
-async fn prepare(network: &NamespaceNetwork, lease_reads: &str) -> TestCluster {
+async fn prepare(network: &LinuxNamespaceNetwork, lease_reads: &str) -> TestCluster {
     let flags = ["--lease-reads", lease_reads];
     let mut options = TestClusterConfig {
         hosts: network.hosts(),
@@ -70,11 +70,11 @@ fn a_lease_saves_a_round_trip() {
     let _turn = crate::run_exclusively();
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
-    let network = NamespaceNetwork::make(NODES, DISK_MEBIBYTES);
+    let network = LinuxNamespaceNetwork::make(NODES, DISK_MEBIBYTES);
     network::runtime().block_on(measure(network));
 }
 
-async fn measure(mut network: NamespaceNetwork) {
+async fn measure(mut network: LinuxNamespaceNetwork) {
     let mut lease = prepare(&network, "true").await;
     let mut round = prepare(&network, "false").await;
     let mut ports = Vec::new();

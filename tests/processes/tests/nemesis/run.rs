@@ -1,21 +1,21 @@
 //! A cluster with its clients, and the faults that it is exposed to.
 
-use crate::fault::{FaultGenerator, FaultRound, NemesisFault, NodeGroup};
+use crate::fault::{FaultGenerator, NemesisFault, NemesisFaultRound, NodeGroup};
 use crate::replacement::LostPodReplacement;
-use processes::accounts::{self, AccountWorkload, RecordedAppend, RecordedAppendOutcome};
+use processes::accounts::{self, ConditionalAppendWorkload, RecordedAppend, RecordedAppendOutcome};
 use processes::api;
 use processes::certificates::TestCertificates;
 use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig, kill_together};
 use processes::curl::CurlWorkload;
-use processes::drivers::{BuiltSdkDriver, SdkLanguage};
+use processes::drivers::{BuiltSdkTestDriver, SdkLanguage};
 use processes::events;
-use processes::history::{IndeterminateOperation, OperationInLog};
-use processes::key_value::{self, KeyValueWriteGenerator, KeyValueWrites, QueryClients};
-use processes::linearizability::{self, ClientHistory};
-use processes::links::LinkPacketLosses;
+use processes::history::{IndeterminateOperation, ObservedReplicatorOperation};
+use processes::key_value::{self, KeyValueQueryClients, KeyValueWriteGenerator, RecordedKeyValueWrites};
+use processes::linearizability::{self, LinearizabilityHistory};
+use processes::links::InjectedPacketLosses;
 use processes::load::WriteWorkload;
 use processes::machines::{ExampleStateMachine, StateMachineProcesses};
-use processes::network::NamespaceNetwork;
+use processes::network::LinuxNamespaceNetwork;
 use processes::readers::ReadWorkload;
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
@@ -53,10 +53,10 @@ pub(crate) struct NemesisRun {
     load: WriteWorkload,
     readers: ReadWorkload,
     /// Only without stores, which would not understand their operations.
-    accounts: Option<AccountWorkload>,
+    accounts: Option<ConditionalAppendWorkload>,
     /// Also only without stores.
     curls: Option<CurlWorkload>,
-    network: NamespaceNetwork,
+    network: LinuxNamespaceNetwork,
     all: NodeGroup,
     /// The replacement of a lost pod.
     replacement: Option<LostPodReplacement>,
@@ -69,19 +69,23 @@ pub(crate) struct NemesisRun {
 #[derive(Debug)]
 struct KeyValueWorkload {
     machines: StateMachineProcesses,
-    query_clients: QueryClients,
+    query_clients: KeyValueQueryClients,
 }
 
 impl KeyValueWorkload {
     /// Checks the responses of stores, and their final contents. Returns the log.
-    async fn check(self, cluster: &mut TestCluster, history: &ClientHistory) -> Vec<OperationInLog> {
+    async fn check(
+        self,
+        cluster: &mut TestCluster,
+        history: &LinearizabilityHistory,
+    ) -> Vec<ObservedReplicatorOperation> {
         let queries = self.query_clients.finish().await;
         let logs = cluster.settled_logs(&cluster.numbers()).await;
         if let Err(violation) = linearizability::check(history, &logs) {
             panic!("{violation:#?}");
         }
         let log = logs.into_values().next().expect("a cluster has a replicator");
-        let written = KeyValueWrites {
+        let written = RecordedKeyValueWrites {
             acknowledged: history.acknowledged.clone(),
             indeterminate: history.indeterminate.clone(),
         };
@@ -129,10 +133,10 @@ struct FaultCoverage {
 impl NemesisRun {
     /// Starts everything and waits until it is ready.
     pub(crate) async fn start(
-        mut network: NamespaceNetwork,
+        mut network: LinuxNamespaceNetwork,
         all: NodeGroup,
         executor: NemesisExecutorKind,
-        sdks: Vec<(SdkLanguage, BuiltSdkDriver)>,
+        sdks: Vec<(SdkLanguage, BuiltSdkTestDriver)>,
         seed: u64,
         pause_max: Duration,
     ) -> Self {
@@ -196,11 +200,11 @@ impl NemesisRun {
         let curls = (executor == NemesisExecutorKind::Log)
             .then(|| CurlWorkload::start(&nodes, load.began(), seed, 10 * pause_max));
         let accounts = (executor == NemesisExecutorKind::Log)
-            .then(|| AccountWorkload::start(&pods, sdks, load.began(), seed, 10 * pause_max));
+            .then(|| ConditionalAppendWorkload::start(&pods, sdks, load.began(), seed, 10 * pause_max));
         let nodes: Vec<_> = pods.iter().map(|&(node, at, _)| (node, at)).collect();
         let stores = machines.map(|machines| KeyValueWorkload {
             machines,
-            query_clients: QueryClients::start(&nodes, READERS, load.began(), seed),
+            query_clients: KeyValueQueryClients::start(&nodes, READERS, load.began(), seed),
         });
         Self {
             cluster,
@@ -254,7 +258,7 @@ impl NemesisRun {
         }
         let seen = self.readers.finish().await;
         let queries = seen.queries.len();
-        let history = ClientHistory {
+        let history = LinearizabilityHistory {
             acknowledged: told.acknowledged,
             indeterminate: told.indeterminate,
             reads: [seen.reads, seen.queries].concat(),
@@ -277,8 +281,8 @@ impl NemesisRun {
         );
     }
 
-    async fn apply(&mut self, round: &FaultRound) {
-        let mut losses = LinkPacketLosses::default();
+    async fn apply(&mut self, round: &NemesisFaultRound) {
+        let mut losses = InjectedPacketLosses::default();
         for fault in &round.faults {
             for (link, percent) in fault.losses(&self.all) {
                 losses.lose(link, percent);
@@ -294,7 +298,7 @@ impl NemesisRun {
         tokio::time::sleep(round.duration).await;
         self.count(round).await;
         self.network.delays().clear();
-        self.network.set_losses(&LinkPacketLosses::default());
+        self.network.set_losses(&InjectedPacketLosses::default());
         for fault in &round.faults {
             self.end_fault(fault);
         }
@@ -302,7 +306,7 @@ impl NemesisRun {
         tokio::time::sleep(round.recovery_time).await;
     }
 
-    async fn count(&mut self, round: &FaultRound) {
+    async fn count(&mut self, round: &NemesisFaultRound) {
         self.coverage.packets_lost += self.network.dropped();
         for fault in &round.faults {
             *self.coverage.faults.entry(fault.name()).or_default() += 1;
@@ -396,7 +400,7 @@ impl NemesisRun {
     }
 
     /// Starts the killed processes again. No other process may have ended.
-    fn start_killed_programs(&mut self, round: &FaultRound) {
+    fn start_killed_programs(&mut self, round: &NemesisFaultRound) {
         let mut nodes = NodeGroup::new();
         let mut replicators = NodeGroup::new();
         let mut machines = NodeGroup::new();
@@ -549,7 +553,7 @@ async fn check_accounts(cluster: &TestCluster, attempts: &[RecordedAppend]) {
 }
 
 /// Deletes the data directory of a process in a pod.
-pub(crate) fn wipe(network: &NamespaceNetwork, node: u32, program: &mut RestartableProcess) {
+pub(crate) fn wipe(network: &LinuxNamespaceNetwork, node: u32, program: &mut RestartableProcess) {
     let directory = network.from_outside(node, program.directory());
     program.delete_directory_at(&directory);
 }

@@ -1,4 +1,4 @@
-//! The administrator who follows the [`AdminScenario`] of a run. Faults begin once the scenario is prepared.
+//! The administrator who follows the [`SimRetainAllScenario`] of a run. Faults begin once the scenario is prepared.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use raftlog_raft::membership::MembershipConfig;
 
 use super::SimCluster;
 use super::processes::PodProcessKind;
-use crate::admin_scenario::AdminScenario;
+use crate::admin_scenario::SimRetainAllScenario;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
 
 /// The longest time between two steps.
 const TURN_MAX: Duration = Duration::from_secs(2);
-/// In [`AdminScenario::Empty`], a disk fills up in one of this many turns.
+/// In [`SimRetainAllScenario::Empty`], a disk fills up in one of this many turns.
 const FILL_ONE_IN: u32 = 8;
-/// In [`AdminScenario::Revoke`], the second processes lose their flag in one of this many turns.
+/// In [`SimRetainAllScenario::Revoke`], the second processes lose their flag in one of this many turns.
 const REVOKE_ONE_IN: u32 = 30;
 
 /// The progress of an admin scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AdminScenarioPhase {
+pub(super) enum SimRetainAllPhase {
     /// Clients write until every node has compacted its log.
     Writing,
     /// Clients wait until every pod has all operations.
@@ -47,17 +47,19 @@ impl SimCluster {
         self.schedule_administrator();
         self.empty_unfit_replicators();
         match self.admin_phase {
-            AdminScenarioPhase::AcceptingLoss => self.accept_loss(),
-            AdminScenarioPhase::Faults if course == AdminScenario::Crowd => self.step_admin_scenario(course),
-            _ if self.has_healed() => self.admin_phase = AdminScenarioPhase::Faults,
-            AdminScenarioPhase::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
-                self.admin_phase = AdminScenarioPhase::CatchingUp;
+            SimRetainAllPhase::AcceptingLoss => self.accept_loss(),
+            SimRetainAllPhase::Faults if course == SimRetainAllScenario::Crowd => {
+                self.step_admin_scenario(course)
             }
-            AdminScenarioPhase::CatchingUp if self.numbers().all(|number| self.has_caught_up(number)) => {
+            _ if self.has_healed() => self.admin_phase = SimRetainAllPhase::Faults,
+            SimRetainAllPhase::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
+                self.admin_phase = SimRetainAllPhase::CatchingUp;
+            }
+            SimRetainAllPhase::CatchingUp if self.numbers().all(|number| self.has_caught_up(number)) => {
                 self.prepare(course);
             }
-            AdminScenarioPhase::Writing | AdminScenarioPhase::CatchingUp => {}
-            AdminScenarioPhase::Faults => self.step_admin_scenario(course),
+            SimRetainAllPhase::Writing | SimRetainAllPhase::CatchingUp => {}
+            SimRetainAllPhase::Faults => self.step_admin_scenario(course),
         }
     }
 
@@ -69,26 +71,30 @@ impl SimCluster {
         raft.is_some_and(|raft| raft.log().base().operation_index > OperationIndex(0))
     }
 
-    fn prepare(&mut self, course: AdminScenario) {
+    fn prepare(&mut self, course: SimRetainAllScenario) {
         self.trace_line(|| format!("the course {course:?} begins"));
-        self.admin_phase = AdminScenarioPhase::Faults;
-        if matches!(course, AdminScenario::BeginLater | AdminScenario::AcceptLoss) {
+        self.admin_phase = SimRetainAllPhase::Faults;
+        if matches!(
+            course,
+            SimRetainAllScenario::BeginLater | SimRetainAllScenario::AcceptLoss
+        ) {
             self.kept_after = Some(self.invariants.operations());
         }
         for number in self.numbers() {
             match course {
-                AdminScenario::Raise | AdminScenario::Replace | AdminScenario::Empty => {}
-                AdminScenario::BeginLater => {
+                SimRetainAllScenario::Raise | SimRetainAllScenario::Replace | SimRetainAllScenario::Empty => {
+                }
+                SimRetainAllScenario::BeginLater => {
                     for process in [PodProcessKind::Node, PodProcessKind::Replicator] {
                         self.pod(number).retaining.insert(process);
                         self.restart(number, process);
                     }
                 }
-                AdminScenario::AcceptLoss => {
+                SimRetainAllScenario::AcceptLoss => {
                     self.empty_replicator(number);
-                    self.admin_phase = AdminScenarioPhase::AcceptingLoss;
+                    self.admin_phase = SimRetainAllPhase::AcceptingLoss;
                 }
-                AdminScenario::Revoke => {
+                SimRetainAllScenario::Revoke => {
                     let has_moved = self.history_state(number) == Some(HistoryState::InReplicator);
                     let process = if self.one_in(2) {
                         PodProcessKind::Node
@@ -99,7 +105,7 @@ impl SimCluster {
                         self.end_retention(number, process);
                     }
                 }
-                AdminScenario::Crowd => {
+                SimRetainAllScenario::Crowd => {
                     self.crowd_volume(number);
                     // It starts when the faults end.
                     self.kill_replicator(number, false);
@@ -108,24 +114,26 @@ impl SimCluster {
         }
     }
 
-    fn step_admin_scenario(&mut self, course: AdminScenario) {
+    fn step_admin_scenario(&mut self, course: SimRetainAllScenario) {
         match course {
-            AdminScenario::Raise => self.continue_raise(),
-            AdminScenario::Replace | AdminScenario::BeginLater | AdminScenario::AcceptLoss => {
+            SimRetainAllScenario::Raise => self.continue_raise(),
+            SimRetainAllScenario::Replace
+            | SimRetainAllScenario::BeginLater
+            | SimRetainAllScenario::AcceptLoss => {
                 self.continue_replacement();
             }
-            AdminScenario::Empty if self.one_in(FILL_ONE_IN) => {
+            SimRetainAllScenario::Empty if self.one_in(FILL_ONE_IN) => {
                 let number = self.any_pod();
                 self.fill_replicator_disk(number);
             }
-            AdminScenario::Empty => {
+            SimRetainAllScenario::Empty => {
                 let number = self.any_victim();
                 if !self.has_lost_history(number) && self.may_lose_history(number) {
                     self.trace_line(|| format!("replicator {number} is emptied"));
                     self.empty_replicator(number);
                 }
             }
-            AdminScenario::Revoke if self.kept_after.is_some() && self.one_in(REVOKE_ONE_IN) => {
+            SimRetainAllScenario::Revoke if self.kept_after.is_some() && self.one_in(REVOKE_ONE_IN) => {
                 self.count(CoveragePoint::PromiseRevoked);
                 self.kept_after = None;
                 for number in self.numbers() {
@@ -133,8 +141,8 @@ impl SimCluster {
                     self.end_retention(number, PodProcessKind::Replicator);
                 }
             }
-            AdminScenario::Revoke => {}
-            AdminScenario::Crowd => self.clear_volumes(),
+            SimRetainAllScenario::Revoke => {}
+            SimRetainAllScenario::Crowd => self.clear_volumes(),
         }
     }
 
@@ -160,7 +168,7 @@ impl SimCluster {
         }
         if self.numbers().all(|number| !self.has_lost_history(number)) {
             self.count(CoveragePoint::LossAccepted);
-            self.admin_phase = AdminScenarioPhase::Faults;
+            self.admin_phase = SimRetainAllPhase::Faults;
         }
     }
 

@@ -21,23 +21,23 @@ const CALLS_MAX: usize = 4;
 
 /// The client that the callers share.
 #[derive(Debug)]
-pub(super) struct SimSharedClient {
+pub(super) struct SimBatchingClient {
     queue: Queue<Bytes>,
     sequences: Sequences,
     /// The calls in progress, by the data of their operations, which are unique.
-    calls: BTreeMap<Bytes, SharedClientCall>,
+    calls: BTreeMap<Bytes, SimBatchingClientCall>,
     begun: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct SharedClientCall {
+struct SimBatchingClientCall {
     ticket: Ticket,
     deadline: MonotonicTime,
     /// The sequence, once a message has taken the operation.
     sequence: Option<u64>,
 }
 
-impl SimSharedClient {
+impl SimBatchingClient {
     pub(super) fn new() -> Self {
         Self {
             queue: Queue::default(),
@@ -52,7 +52,7 @@ impl SimSharedClient {
         let ticket = self.queue.push(data.clone(), data.clone(), has_given_up);
         self.calls.insert(
             data,
-            SharedClientCall {
+            SimBatchingClientCall {
                 ticket,
                 deadline,
                 sequence: None,
@@ -98,7 +98,7 @@ impl SimCluster {
         }
     }
 
-    fn abandon_call(&mut self, data: &Bytes, call: SharedClientCall) {
+    fn abandon_call(&mut self, data: &Bytes, call: SimBatchingClientCall) {
         let may_be_sent = self.callers.queue.may_be_sent(call.ticket);
         self.count(if may_be_sent {
             CoveragePoint::GaveUpSent
@@ -110,7 +110,7 @@ impl SimCluster {
         if call.sequence.is_some() && Bug::ResentAfterGivingUp.is_planted() {
             self.callers.calls.insert(
                 data.clone(),
-                SharedClientCall {
+                SimBatchingClientCall {
                     deadline: MonotonicTime::NEVER,
                     ..call
                 },
@@ -132,7 +132,7 @@ impl SimCluster {
 
     fn send_shared_message(&mut self) {
         let checks_callers = !Bug::SentAfterGivingUp.is_planted();
-        let SimSharedClient {
+        let SimBatchingClient {
             queue,
             sequences,
             calls,

@@ -75,7 +75,7 @@ impl SimCluster {
             if client.pending.is_empty() {
                 client.pending.insert(
                     0,
-                    crate::client::PendingOperation {
+                    crate::client::SimUnackedOperation {
                         data: bytes::Bytes::new(),
                         latest: 0,
                     },

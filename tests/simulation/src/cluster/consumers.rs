@@ -19,7 +19,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::SimCluster;
-use crate::consumers::{CheckedConsumerCore, ConsumerSimWorld};
+use crate::consumers::{ConsumerCoreWithOracle, ConsumerSimWorld};
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
 use crate::fault::SimFault;
@@ -44,7 +44,7 @@ pub(super) struct SimClusterConsumers {
     pub(super) world: ConsumerSimWorld,
     limits: ConsumerLimits,
     /// The consumer core of each node, with the incarnation of its replicator.
-    servers: BTreeMap<NodeNumber, (u64, CheckedConsumerCore)>,
+    servers: BTreeMap<NodeNumber, (u64, ConsumerCoreWithOracle)>,
     fetches: BTreeMap<u64, SimConsumerFetch>,
     last_fetch: u64,
     /// All operations up to here had reached each consumer at the last turn without faults.
@@ -79,7 +79,7 @@ impl SimCluster {
     }
 
     /// The core of a running replicator.
-    fn server(&mut self, number: NodeNumber) -> Option<(&mut CheckedConsumerCore, &mut ConsumerSimWorld)> {
+    fn server(&mut self, number: NodeNumber) -> Option<(&mut ConsumerCoreWithOracle, &mut ConsumerSimWorld)> {
         let SimClusterConsumers {
             world,
             limits,
@@ -96,7 +96,7 @@ impl SimCluster {
                 number,
                 (
                     pod.replicator_incarnation,
-                    CheckedConsumerCore::new(*limits, world),
+                    ConsumerCoreWithOracle::new(*limits, world),
                 ),
             );
         }

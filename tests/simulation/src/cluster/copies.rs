@@ -23,7 +23,7 @@ const DISTURB_ONE_IN: u32 = 8;
 
 /// The calls for which replicators read operations.
 #[derive(Debug, Default)]
-pub(super) struct PendingHistoryCopies {
+pub(super) struct SimPendingHistoryCopies {
     fetches: u64,
     /// The pending calls, each with the commit index of its source at its arrival.
     pending: BTreeMap<u64, (SimHistoryCopyCall, OperationIndex)>,

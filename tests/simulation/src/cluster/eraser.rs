@@ -12,9 +12,9 @@ use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use rand::RngExt as _;
 
 use super::SimCluster;
-use super::administrator::AdminScenarioPhase;
+use super::administrator::SimRetainAllPhase;
 use super::processes::PodProcessKind;
-use crate::admin_scenario::AdminScenario;
+use crate::admin_scenario::SimRetainAllScenario;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
 
@@ -44,7 +44,7 @@ impl SimCluster {
         }
         if self.has_healed() {
             self.erase_when_idle();
-        } else if self.admin_phase == AdminScenarioPhase::Faults && self.one_in(ERASE_ONE_IN) {
+        } else if self.admin_phase == SimRetainAllPhase::Faults && self.one_in(ERASE_ONE_IN) {
             let leader = self.any_leader();
             if self.may_erase(leader) {
                 self.hide_erasure(leader);
@@ -198,7 +198,7 @@ impl SimCluster {
     fn disrupts_erasure(&mut self, of: u32) -> bool {
         !self.has_healed()
             && !self.options.faults.is_empty()
-            && self.options.admin_scenario != Some(AdminScenario::Crowd)
+            && self.options.admin_scenario != Some(SimRetainAllScenario::Crowd)
             && self.one_in(of)
     }
 

@@ -13,7 +13,7 @@ use super::processes::PodProcessKind;
 use super::recovery::SurvivingNodeDisk;
 use super::{SimCluster, violation};
 use crate::coverage::CoveragePoint;
-use crate::durable::{DurableLog, DurableNode, after_power_failure};
+use crate::durable::{SimNodeDiskContents, SimOnDiskOperations, after_power_failure};
 use crate::invariants::retains_all;
 use crate::options::SimRetentionMode;
 use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
@@ -202,7 +202,10 @@ impl SimCluster {
         Ok(())
     }
 
-    fn read_disks(&mut self, number: NodeNumber) -> anyhow::Result<(Option<SurvivingNodeDisk>, DurableLog)> {
+    fn read_disks(
+        &mut self,
+        number: NodeNumber,
+    ) -> anyhow::Result<(Option<SurvivingNodeDisk>, SimOnDiskOperations)> {
         let config = NodeConfig {
             supports: FeatureLevelRange::default(),
             ..self.node_config(number)
@@ -211,8 +214,8 @@ impl SimCluster {
         let random = &mut self.random;
         let mut node_disk = after_power_failure(&pod.node_disk.content, random);
         let mut replicator_disk = after_power_failure(&pod.replicator_disk.content, random);
-        let node = DurableNode::read(config, &mut node_disk, random)?;
-        let replicator = DurableLog::of_replicator(number, &mut replicator_disk, random)?;
+        let node = SimNodeDiskContents::read(config, &mut node_disk, random)?;
+        let replicator = SimOnDiskOperations::of_replicator(number, &mut replicator_disk, random)?;
         Ok((
             node.map(|contents| SurvivingNodeDisk {
                 number,

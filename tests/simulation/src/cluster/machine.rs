@@ -17,19 +17,19 @@ use rand::RngExt;
 
 use super::{SimCluster, violation};
 use crate::coverage::CoveragePoint;
-use crate::event::{SimEvent, SimEventTarget, StateMachineStep};
+use crate::event::{SimEvent, SimEventTarget, SimStateMachineEvent};
 use crate::invariants::ObservedRegisterRead;
-use crate::machine::{REGISTERS, RegisterMachineState, SimDriverConnection, SimSnapshotRestore};
+use crate::machine::{REGISTERS, RegisterMachineState, SimSnapshotRestore, SimStateMachineConnection};
 
 impl SimCluster {
     /// Schedules a connection from the driver to the state machine.
     pub(super) fn attach_soon(&mut self, number: NodeNumber, max: Duration) {
         if self.options.state_machine {
-            self.schedule_step(number, max, StateMachineStep::Attach);
+            self.schedule_step(number, max, SimStateMachineEvent::Attach);
         }
     }
 
-    fn schedule_step(&mut self, number: NodeNumber, max: Duration, step: StateMachineStep) {
+    fn schedule_step(&mut self, number: NodeNumber, max: Duration, step: SimStateMachineEvent) {
         let at = self.soon(max).max(self.pods[&number].machine.down_until);
         let pod = &self.pods[&number];
         let target = SimEventTarget::Replicator(number, Some(pod.replicator_incarnation));
@@ -37,24 +37,25 @@ impl SimCluster {
             .add(at, target, SimEvent::Machine(pod.machine.epoch, step));
     }
 
-    pub(super) fn handle_machine_step(&mut self, number: NodeNumber, epoch: u64, step: StateMachineStep) {
+    pub(super) fn handle_machine_step(&mut self, number: NodeNumber, epoch: u64, step: SimStateMachineEvent) {
         if epoch != self.pods[&number].machine.epoch {
             return;
         }
         match step {
-            StateMachineStep::Attach => self.attach(number),
-            StateMachineStep::Apply(through) => self.apply_through(number, through),
-            StateMachineStep::BeginCopy => self.begin_copy_when_due(number),
-            StateMachineStep::EndCopy => self.end_copy(number),
-            StateMachineStep::TakePiece => self.take_piece(number),
-            StateMachineStep::EndRestore => self.end_restore(number),
-            StateMachineStep::Outputs(after) => self.respond_with_outputs(number, after),
+            SimStateMachineEvent::Attach => self.attach(number),
+            SimStateMachineEvent::Apply(through) => self.apply_through(number, through),
+            SimStateMachineEvent::BeginCopy => self.begin_copy_when_due(number),
+            SimStateMachineEvent::EndCopy => self.end_copy(number),
+            SimStateMachineEvent::TakePiece => self.take_piece(number),
+            SimStateMachineEvent::EndRestore => self.end_restore(number),
+            SimStateMachineEvent::Outputs(after) => self.respond_with_outputs(number, after),
         }
     }
 
     fn attach(&mut self, number: NodeNumber) {
         let pod = self.pod(number);
-        let (SimDriverConnection::Disconnected, Some(replicator)) = (&pod.machine.link, &mut pod.replicator)
+        let (SimStateMachineConnection::Disconnected, Some(replicator)) =
+            (&pod.machine.link, &mut pod.replicator)
         else {
             return;
         };
@@ -62,7 +63,7 @@ impl SimCluster {
         if replicator.position().cluster_id.is_none() {
             return self.attach_soon(number, Duration::from_millis(500));
         }
-        pod.machine.link = SimDriverConnection::Attached;
+        pod.machine.link = SimStateMachineConnection::Attached;
         let applied = pod.machine.state.applied;
         let cluster = pod.machine.cluster;
         replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorAttached {
@@ -79,7 +80,7 @@ impl SimCluster {
     /// The driver tells the node whether its executor is connected.
     pub(super) fn send_executor_status(&mut self, number: NodeNumber) {
         let pod = &self.pods[&number];
-        let is_attached = matches!(pod.machine.link, SimDriverConnection::Attached);
+        let is_attached = matches!(pod.machine.link, SimStateMachineConnection::Attached);
         let status = ExecutorStatus {
             connected: is_attached || !self.options.state_machine,
             ..ExecutorStatus::default()
@@ -102,11 +103,11 @@ impl SimCluster {
         pod.machine.copy_requested = None;
         pod.machine.copying = None;
         let event = match std::mem::take(&mut pod.machine.link) {
-            SimDriverConnection::Disconnected => None,
-            SimDriverConnection::Attached => {
+            SimStateMachineConnection::Disconnected => None,
+            SimStateMachineConnection::Attached => {
                 Some(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorDetached))
             }
-            SimDriverConnection::Restoring(restoring) => {
+            SimStateMachineConnection::Restoring(restoring) => {
                 let restore = restoring.restore;
                 if restoring.is_complete() && is_stored {
                     self.restore(number, &restoring);
@@ -146,7 +147,7 @@ impl SimCluster {
 
     /// Sends operations to the state machine, which applies them after up to `latency`.
     pub(super) fn send_to_machine(&mut self, number: NodeNumber, last: OperationIndex, latency: Duration) {
-        self.schedule_step(number, latency, StateMachineStep::Apply(last));
+        self.schedule_step(number, latency, SimStateMachineEvent::Apply(last));
     }
 
     /// Applies operations and reports them to the replicator. A requested copy starts exactly at its index.
@@ -207,7 +208,7 @@ impl SimCluster {
             .back()
             .map_or(pod.machine.state.applied, |(last, _)| last.index);
         pod.machine.copy_requested = Some(sent);
-        self.schedule_step(number, Duration::from_millis(5), StateMachineStep::BeginCopy);
+        self.schedule_step(number, Duration::from_millis(5), SimStateMachineEvent::BeginCopy);
     }
 
     fn begin_copy_when_due(&mut self, number: NodeNumber) {
@@ -221,7 +222,7 @@ impl SimCluster {
             pod.machine.copying = Some(state.encode());
             pod.machine.copy_requested = None;
             replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::CopyBegun));
-            self.schedule_step(number, Duration::from_millis(300), StateMachineStep::EndCopy);
+            self.schedule_step(number, Duration::from_millis(300), SimStateMachineEvent::EndCopy);
         }
     }
 
@@ -288,7 +289,7 @@ impl SimCluster {
             ReplicatorCoreEffect::Executor(ExecutorRequest::FetchOutputs { after }) => {
                 // A slow response may coincide with a crash, another request or another leader.
                 let takes = Duration::from_millis(if self.one_in(20) { 1_000 } else { 5 });
-                self.schedule_step(number, takes, StateMachineStep::Outputs(after));
+                self.schedule_step(number, takes, SimStateMachineEvent::Outputs(after));
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreBegin(SnapshotToRestore {
                 id: restore,
@@ -297,7 +298,7 @@ impl SimCluster {
                 bytes,
             })) => {
                 self.detach_machine(number, true);
-                self.pod(number).machine.link = SimDriverConnection::Restoring(SimSnapshotRestore {
+                self.pod(number).machine.link = SimStateMachineConnection::Restoring(SimSnapshotRestore {
                     restore,
                     index: position.index,
                     cluster,
@@ -317,15 +318,15 @@ impl SimCluster {
     }
 
     fn send_piece(&mut self, number: NodeNumber, data: Bytes) {
-        if let SimDriverConnection::Restoring(restoring) = &mut self.pod(number).machine.link {
+        if let SimStateMachineConnection::Restoring(restoring) = &mut self.pod(number).machine.link {
             restoring.pieces.push_back(data);
-            self.schedule_step(number, Duration::from_millis(20), StateMachineStep::TakePiece);
+            self.schedule_step(number, Duration::from_millis(20), SimStateMachineEvent::TakePiece);
         }
     }
 
     fn take_piece(&mut self, number: NodeNumber) {
         let pod = self.pod(number);
-        let (SimDriverConnection::Restoring(restoring), Some(replicator)) =
+        let (SimStateMachineConnection::Restoring(restoring), Some(replicator)) =
             (&mut pod.machine.link, &mut pod.replicator)
         else {
             return;
@@ -339,14 +340,14 @@ impl SimCluster {
             bytes: piece.len(),
         }));
         if restoring.is_complete() {
-            self.schedule_step(number, Duration::from_secs(2), StateMachineStep::EndRestore);
+            self.schedule_step(number, Duration::from_secs(2), SimStateMachineEvent::EndRestore);
         }
     }
 
     /// Replaces the state with a snapshot, reports this to the replicator, and connects again.
     fn end_restore(&mut self, number: NodeNumber) {
         let link = std::mem::take(&mut self.pod(number).machine.link);
-        let SimDriverConnection::Restoring(restoring) = link else {
+        let SimStateMachineConnection::Restoring(restoring) = link else {
             return;
         };
         let restore = restoring.restore;
@@ -389,7 +390,7 @@ impl SimCluster {
 
     fn abort_restore(&mut self, number: NodeNumber, restore: u64) {
         let link = &self.pods[&number].machine.link;
-        if matches!(link, SimDriverConnection::Restoring(restoring) if restoring.restore == restore) {
+        if matches!(link, SimStateMachineConnection::Restoring(restoring) if restoring.restore == restore) {
             self.detach_machine(number, false);
             self.count(CoveragePoint::MachineRestoreAborted);
             self.attach_soon(number, Duration::from_millis(100));
@@ -404,7 +405,7 @@ impl SimCluster {
     ) -> Result<Bytes, ExecutorQueryRejection> {
         let register = self.random.random_range(0..REGISTERS);
         let machine = &self.pods[&number].machine;
-        if !matches!(machine.link, SimDriverConnection::Attached) {
+        if !matches!(machine.link, SimStateMachineConnection::Attached) {
             return Err(ExecutorQueryRejection {
                 why: QueryRejectionKind::Busy,
                 message: "the state machine is not connected".to_owned(),

@@ -45,18 +45,18 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use administrator::AdminScenarioPhase;
-use callers::SimSharedClient;
+use administrator::SimRetainAllPhase;
+use callers::SimBatchingClient;
 use consumers::SimClusterConsumers;
-use copies::PendingHistoryCopies;
+use copies::SimPendingHistoryCopies;
 pub use measuring::CommitLatencyWorkload;
-pub(crate) use parking::SimParkingExecutor;
+pub(crate) use parking::SimDeadLetterExecutor;
 pub(crate) use processes::PodProcessKind;
 use recovery::SurvivingNodeDisk;
 use stale_leader::StaleLeaderFault;
 use writers::SimAppendClient;
 
-use crate::admin_scenario::AdminScenario;
+use crate::admin_scenario::SimRetainAllScenario;
 use crate::calls::ClientCallChecker;
 use crate::client::{SimClient, SimClientRequest};
 use crate::clock::{SimClock, TRUE_RATE};
@@ -69,7 +69,7 @@ use crate::options::{SimOptions, SimRetentionMode};
 use crate::parking::ParkingCheckers;
 use crate::pod::SimPod;
 use crate::violation::{InvariantResult, InvariantViolation};
-use crate::wall_clocks::{LeaderTimestamp, SimWallClocks};
+use crate::wall_clocks::{ObservedSubmissionTimestamp, SimWallClocks};
 
 /// Maximum number of trace lines to keep.
 const TRACE_LINES_MAX: usize = 400;
@@ -104,16 +104,16 @@ pub struct SimCluster {
     lost: BTreeSet<MemberId>,
     clients: Vec<SimClient>,
     writers: Vec<SimAppendClient>,
-    callers: SimSharedClient,
+    callers: SimBatchingClient,
     /// The consumers, in runs that have them.
     consumers: Option<SimClusterConsumers>,
     calls: ClientCallChecker,
-    copies: PendingHistoryCopies,
+    copies: SimPendingHistoryCopies,
     /// The last erasure that each member has reported as done.
     erased_through: BTreeMap<MemberId, OperationIndex>,
     /// The eraser is yet to act in the idle cluster at the end of the run.
     awaits_idle_erasure: bool,
-    admin_phase: AdminScenarioPhase,
+    admin_phase: SimRetainAllPhase,
     /// Every member keeps all operations after this one; `None` while members may drop any.
     kept_after: Option<OperationIndex>,
     /// The pods whose disks are checked after this event.
@@ -130,7 +130,7 @@ pub struct SimCluster {
     /// The last tick of each pod: its term, and the clock time of the pod.
     last_ticks: BTreeMap<NodeNumber, (Term, MonotonicTime)>,
     /// The last submission that each pod has appended as leader.
-    last_timestamps: BTreeMap<NodeNumber, LeaderTimestamp>,
+    last_timestamps: BTreeMap<NodeNumber, ObservedSubmissionTimestamp>,
     invariants: InvariantChecker,
     parking_checkers: ParkingCheckers,
     coverage: SimCoverage,
@@ -182,7 +182,7 @@ impl SimCluster {
     pub fn new(options: SimOptions) -> Self {
         let started = MonotonicTime(1_000_000);
         let retains_all = options.history == SimRetentionMode::All
-            && options.admin_scenario != Some(AdminScenario::BeginLater);
+            && options.admin_scenario != Some(SimRetainAllScenario::BeginLater);
         let mut cluster = Self {
             now: started,
             random: ChaCha8Rng::seed_from_u64(options.seed),
@@ -199,15 +199,15 @@ impl SimCluster {
             lost: BTreeSet::new(),
             clients: Vec::new(),
             writers: Vec::new(),
-            callers: SimSharedClient::new(),
+            callers: SimBatchingClient::new(),
             consumers: None,
             calls: ClientCallChecker::default(),
-            copies: PendingHistoryCopies::default(),
+            copies: SimPendingHistoryCopies::default(),
             erased_through: BTreeMap::new(),
             awaits_idle_erasure: options.erases,
             admin_phase: options
                 .admin_scenario
-                .map_or(AdminScenarioPhase::Faults, |_| AdminScenarioPhase::Writing),
+                .map_or(SimRetainAllPhase::Faults, |_| SimRetainAllPhase::Writing),
             kept_after: retains_all.then_some(OperationIndex(0)),
             to_inspect: BTreeSet::new(),
             survivor: None,
@@ -250,7 +250,7 @@ impl SimCluster {
                 pod.retaining
                     .extend([PodProcessKind::Node, PodProcessKind::Replicator]);
             }
-            if cluster.options.admin_scenario == Some(AdminScenario::Raise) {
+            if cluster.options.admin_scenario == Some(SimRetainAllScenario::Raise) {
                 pod.replicator_level = FeatureLevel::AUTOMATIC_WITH_HISTORY;
                 pod.supports = FeatureLevelRange::new(FeatureLevel::FIRST, pod.replicator_level)
                     .expect("no level is below the first");
@@ -450,7 +450,7 @@ impl SimCluster {
             && !pod
                 .parking_executor
                 .as_ref()
-                .is_some_and(SimParkingExecutor::has_parked)
+                .is_some_and(SimDeadLetterExecutor::has_parked)
             && pod.replicator.as_ref().is_some_and(|replicator| {
                 let progress = replicator.progress();
                 progress.executed_index == operations && progress.durable_executed_index == operations

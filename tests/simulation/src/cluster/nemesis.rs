@@ -9,7 +9,7 @@ use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
 use super::SimCluster;
-use super::administrator::AdminScenarioPhase;
+use super::administrator::SimRetainAllPhase;
 use super::processes::PodProcessKind;
 use crate::coverage::CoveragePoint;
 use crate::disk::SimDiskCorruption;
@@ -38,7 +38,7 @@ impl SimCluster {
             return;
         }
         self.schedule_fault(fault);
-        if self.admin_phase != AdminScenarioPhase::Faults {
+        if self.admin_phase != SimRetainAllPhase::Faults {
             return;
         }
         let number = self.any_victim();

@@ -23,7 +23,7 @@ use super::processes::{PodProcessKind, address};
 use super::{SimCluster, violation};
 use crate::coverage::CoveragePoint;
 use crate::disk::SimDiskCompletion;
-use crate::event::{SimEvent, SimEventTarget, SimSubjectLookup, SnapshotMessage};
+use crate::event::{SimEvent, SimEventTarget, SimSnapshotTransferMessage, SimSubjectLookup};
 use crate::invariants::InvariantChecker;
 use crate::latency_matrix::LatencyMatrix;
 use crate::violation::malformed_message;
@@ -256,9 +256,11 @@ impl SimCluster {
                 self.event_queue.add(at, target, SimEvent::Disk);
             }
             NodeOutput::Send(message) => self.send(number, &message),
-            NodeOutput::InstallSnapshot(piece) => self.send_snapshot(number, &SnapshotMessage::Piece(piece)),
+            NodeOutput::InstallSnapshot(piece) => {
+                self.send_snapshot(number, &SimSnapshotTransferMessage::Piece(piece))
+            }
             NodeOutput::InstallSnapshotResponse(answer) => {
-                self.send_snapshot(number, &SnapshotMessage::Response(answer));
+                self.send_snapshot(number, &SimSnapshotTransferMessage::Response(answer));
             }
             NodeOutput::ProposalResponse { id, result } => self.send_response(id, result),
             NodeOutput::Transferred { result, .. } => self.count(match result {
@@ -350,10 +352,10 @@ impl SimCluster {
         });
     }
 
-    fn send_snapshot(&mut self, from: NodeNumber, message: &SnapshotMessage) {
+    fn send_snapshot(&mut self, from: NodeNumber, message: &SimSnapshotTransferMessage) {
         self.count(match message {
-            SnapshotMessage::Piece(_) => CoveragePoint::SnapshotPieceSent,
-            SnapshotMessage::Response(_) => CoveragePoint::SnapshotPieceAnswered,
+            SimSnapshotTransferMessage::Piece(_) => CoveragePoint::SnapshotPieceSent,
+            SimSnapshotTransferMessage::Response(_) => CoveragePoint::SnapshotPieceAnswered,
         });
         self.send_on_link(from, message.to(), |epoch, cluster| SimEvent::Snapshot {
             from,

@@ -18,7 +18,8 @@ use super::SimCluster;
 use crate::coverage::CoveragePoint;
 use crate::fault::SimFault;
 use crate::invariants::{
-    InvariantChecker, ObservedLogBase, ObservedLogEntry, ObservedOperation, ObservedReplicatedState, bounded,
+    InvariantChecker, ObservedLogEntry, ObservedOperation, ObservedReplicatedState, ObservedSnapshotBoundary,
+    bounded,
 };
 use crate::options::SimRetentionMode;
 use crate::violation::InvariantResult;
@@ -364,9 +365,9 @@ fn observed_replicated_state(replicated_state: &ReplicatedState) -> ObservedRepl
     }
 }
 
-fn observed_base(log: &ReplicaLog) -> ObservedLogBase {
+fn observed_base(log: &ReplicaLog) -> ObservedSnapshotBoundary {
     let base = log.base();
-    ObservedLogBase {
+    ObservedSnapshotBoundary {
         index: base.position.index,
         term: base.position.term,
         operation_index: base.operation_index,

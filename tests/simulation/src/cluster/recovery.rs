@@ -27,7 +27,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{SimCluster, violation};
 use crate::coverage::CoveragePoint;
-use crate::durable::{DurableLog, DurableNode, after_power_failure};
+use crate::durable::{SimNodeDiskContents, SimOnDiskOperations, after_power_failure};
 use crate::secrets;
 
 /// The time that passes in a round, in which both processes act once.
@@ -39,7 +39,7 @@ const ROUNDS_MAX: u32 = 2_000;
 pub(super) struct SurvivingNodeDisk {
     pub(super) number: NodeNumber,
     pub(super) disk: MemoryDisk,
-    pub(super) contents: DurableNode,
+    pub(super) contents: SimNodeDiskContents,
 }
 
 /// The recovered node and its replicator. Their disks take no time, and the executor does nothing.
@@ -80,7 +80,7 @@ impl SimCluster {
         let mut random = ChaCha8Rng::from_rng(&mut self.random);
         let mut replicator_disk =
             after_power_failure(&self.pods[&number].replicator_disk.content, &mut random);
-        let before = DurableLog::of_replicator(number, &mut replicator_disk, &mut random)?;
+        let before = SimOnDiskOperations::of_replicator(number, &mut replicator_disk, &mut random)?;
         if before.after > contents.history_after || before.last() < contents.log.after {
             // The replicator was emptied since, for a new member or for an accepted loss.
             return Ok(());
@@ -124,7 +124,7 @@ impl SimCluster {
             pair.quarantine(fork)?;
         }
         pair.run_until_kept(last)?;
-        let after = DurableLog::of_replicator(number, &mut pair.replicator_disk, &mut pair.random)?;
+        let after = SimOnDiskOperations::of_replicator(number, &mut pair.replicator_disk, &mut pair.random)?;
         let shared = if differs { contents.log.after } else { common };
         let expected = expected_history(&contents, &before, shared);
         for operation in &expected {
@@ -185,8 +185,8 @@ fn mask_of(history: &[LogOperation]) -> ErasureMask {
 
 /// The history after a recovery. Its own erasures are applied, and it keeps the replicator's tombstones up to `shared`.
 fn expected_history(
-    node: &DurableNode,
-    replicator: &DurableLog,
+    node: &SimNodeDiskContents,
+    replicator: &SimOnDiskOperations,
     shared: OperationIndex,
 ) -> Vec<LogOperation> {
     let expected = |index| {

@@ -11,10 +11,10 @@ use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
 use super::SimCluster;
-use super::administrator::AdminScenarioPhase;
+use super::administrator::SimRetainAllPhase;
 use super::processes::PodProcessKind;
 use crate::coverage::CoveragePoint;
-use crate::event::{SimEvent, SimEventTarget, StaleLeaderStage};
+use crate::event::{SimEvent, SimEventTarget, StaleLeaderFaultPhase};
 
 /// The cause of an early election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,23 +65,23 @@ impl SimCluster {
         });
         // Leaves time for pending operations.
         self.schedule_stage(
-            StaleLeaderStage::PartialIsolation,
+            StaleLeaderFaultPhase::PartialIsolation,
             self.options.election_timeout * 2,
         );
     }
 
-    pub(super) fn continue_stale_leader(&mut self, stage: StaleLeaderStage) {
+    pub(super) fn continue_stale_leader(&mut self, stage: StaleLeaderFaultPhase) {
         let Some(ambush) = self.stale_leader.take() else {
             return;
         };
         match stage {
-            StaleLeaderStage::PartialIsolation => self.isolate_leader_partly(ambush),
-            StaleLeaderStage::FullIsolation => self.isolate_leader_fully(ambush),
-            StaleLeaderStage::End => self.network.heal(&ambush.cut),
+            StaleLeaderFaultPhase::PartialIsolation => self.isolate_leader_partly(ambush),
+            StaleLeaderFaultPhase::FullIsolation => self.isolate_leader_fully(ambush),
+            StaleLeaderFaultPhase::End => self.network.heal(&ambush.cut),
         }
     }
 
-    fn schedule_stage(&mut self, stage: StaleLeaderStage, delay_max: Duration) {
+    fn schedule_stage(&mut self, stage: StaleLeaderFaultPhase, delay_max: Duration) {
         let at = self.soon(delay_max);
         self.event_queue
             .add(at, SimEventTarget::Global, SimEvent::StaleLeader(stage));
@@ -108,7 +108,7 @@ impl SimCluster {
         });
         self.stale_leader = Some(ambush);
         self.schedule_stage(
-            StaleLeaderStage::FullIsolation,
+            StaleLeaderFaultPhase::FullIsolation,
             self.options.election_timeout * 3 / 2,
         );
     }
@@ -135,7 +135,7 @@ impl SimCluster {
             }
         }
         self.stale_leader = Some(ambush);
-        self.schedule_stage(StaleLeaderStage::End, self.options.election_timeout * 6);
+        self.schedule_stage(StaleLeaderFaultPhase::End, self.options.election_timeout * 6);
     }
 
     /// Additional latency of messages to a node.
@@ -146,7 +146,7 @@ impl SimCluster {
 
     /// Whether clients submit no new operations.
     pub(super) fn are_clients_quiet(&self) -> bool {
-        self.admin_phase == AdminScenarioPhase::CatchingUp
+        self.admin_phase == SimRetainAllPhase::CatchingUp
             || self.stale_leader.as_ref().is_some_and(|ambush| ambush.is_quiet)
     }
 

@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::seq::IteratorRandom as _;
 
 use super::SimCluster;
-use super::administrator::AdminScenarioPhase;
+use super::administrator::SimRetainAllPhase;
 use super::processes::PodProcessKind;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
@@ -90,7 +90,7 @@ impl SimCluster {
             self.event_queue
                 .add(self.now, SimEventTarget::Pod(late), SimEvent::RollBack);
         }
-        if !self.options.faults.is_empty() && self.admin_phase == AdminScenarioPhase::Faults && self.one_in(3)
+        if !self.options.faults.is_empty() && self.admin_phase == SimRetainAllPhase::Faults && self.one_in(3)
         {
             // Isolated before the entry is sent, so that the next leader appends another entry at its index.
             self.isolate(number, self.options.election_timeout * 6);

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::erasure::quoting;
 use super::management::ConsumerSimScenario;
-use super::service::PodCallId;
+use super::service::SimWorkerCallId;
 use crate::coverage::{CoveragePoint, SimCoverage};
 
 const LEASE_TIMEOUT_MILLISECONDS: u64 = 2_000;
@@ -27,7 +27,7 @@ pub(crate) struct SimConsumerCall {
     /// The number of the lease that each acknowledgement is meant for.
     pub(super) leases: Vec<u64>,
     /// Set if a pod of the service makes the call.
-    pub(super) sender: Option<PodCallId>,
+    pub(super) sender: Option<SimWorkerCallId>,
 }
 
 /// The settings that all declarations of a consumer have in common, and a start.
@@ -44,7 +44,7 @@ pub(super) fn settings_of(order: ConsumerOrder, start: At) -> v1::ConsumerSettin
 
 /// Who works for a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WorkerSource {
+enum SimConsumerWorkerKind {
     /// The workers of the consumer's pool, which have no names.
     Pool,
     /// The pods of the [service](super::service).
@@ -69,18 +69,18 @@ struct SimWorkerLease {
 struct SimWorkerPool {
     name: &'static str,
     order: ConsumerOrder,
-    worker_source: WorkerSource,
+    worker_source: SimConsumerWorkerKind,
     held: Vec<SimWorkerLease>,
     /// The workers make no calls before this time.
     away_until: MonotonicTime,
     /// The owner leaves parked queues alone until the faults end, so that retention passes them.
     ignores_parked: bool,
     /// The repair that the owner makes after the last response.
-    repair: Option<ConsumerRepairAction>,
+    repair: Option<SimConsumerRepairAction>,
 }
 
 #[derive(Debug)]
-enum ConsumerRepairAction {
+enum SimConsumerRepairAction {
     Declare,
     /// A reset to the index that the rejection advises.
     Reset(OperationIndex),
@@ -111,11 +111,11 @@ impl SimConsumerClients {
             } else {
                 ConsumerOrder::Subject
             },
-            worker_source: WorkerSource::Pool,
+            worker_source: SimConsumerWorkerKind::Pool,
             held: Vec::new(),
             away_until: MonotonicTime(0),
             ignores_parked: random.random_bool(0.4),
-            repair: Some(ConsumerRepairAction::Declare),
+            repair: Some(SimConsumerRepairAction::Declare),
         });
         Self {
             fail_one_in: [2, 4, 20][random.random_range(0..3)],
@@ -136,7 +136,11 @@ impl SimConsumerClients {
 
     /// Has the service work for the first consumer, whose owner then uses `force` too. Returns the name and the order of that consumer.
     pub(super) fn leave_to_service(&mut self) -> (&'static str, ConsumerOrder) {
-        let staff = self.one_of(&[WorkerSource::Service, WorkerSource::Service, WorkerSource::Both]);
+        let staff = self.one_of(&[
+            SimConsumerWorkerKind::Service,
+            SimConsumerWorkerKind::Service,
+            SimConsumerWorkerKind::Both,
+        ]);
         let team = &mut self.pools[0];
         team.worker_source = staff;
         (team.name, team.order)
@@ -172,9 +176,9 @@ impl SimConsumerClients {
         }
         let is_present = now >= self.pools[at].away_until;
         let works = match self.pools[at].worker_source {
-            WorkerSource::Pool => is_present || self.is_fault_free,
-            WorkerSource::Service => false,
-            WorkerSource::Both => is_present && !self.is_fault_free,
+            SimConsumerWorkerKind::Pool => is_present || self.is_fault_free,
+            SimConsumerWorkerKind::Service => false,
+            SimConsumerWorkerKind::Both => is_present && !self.is_fault_free,
         };
         if works {
             errands.extend(self.acknowledge(at, coverage));
@@ -274,12 +278,12 @@ impl SimConsumerClients {
         let change = self
             .goes_wrong(self.change_one_in)
             .then(|| self.random.random_range(0..4));
-        let has_service = self.pools[at].worker_source != WorkerSource::Pool;
+        let has_service = self.pools[at].worker_source != SimConsumerWorkerKind::Pool;
         let force = has_service && self.goes_wrong(2);
         Some(match (repair, change) {
             // The owner's filter would replace that of the pods, which create their consumer themselves.
-            (Some(ConsumerRepairAction::Declare), _) if has_service && self.is_fault_free => return None,
-            (Some(ConsumerRepairAction::Declare), _) | (None, Some(0 | 1)) => {
+            (Some(SimConsumerRepairAction::Declare), _) if has_service && self.is_fault_free => return None,
+            (Some(SimConsumerRepairAction::Declare), _) | (None, Some(0 | 1)) => {
                 let [subject, other, prefix] = self.filters;
                 let (subjects, prefixes) = self.one_of(&[(0, 0), (0, 0), (2, 0), (1, 1), (0, 1)]);
                 let filter = v1::ConsumerFilter {
@@ -302,7 +306,7 @@ impl SimConsumerClients {
                     worker: String::new(),
                 })
             }
-            (Some(ConsumerRepairAction::Reset(first)), _) => {
+            (Some(SimConsumerRepairAction::Reset(first)), _) => {
                 // During faults, the call may reach a deposed leader, to which that index is in the future.
                 let start = start(if self.is_fault_free {
                     At::Index(first.0)
@@ -311,7 +315,7 @@ impl SimConsumerClients {
                 });
                 Request::Reset(v1::ResetConsumerRequest { name, start })
             }
-            (Some(ConsumerRepairAction::Drop(indexes)), _) => {
+            (Some(SimConsumerRepairAction::Drop(indexes)), _) => {
                 Request::Drop(v1::DropOperationsRequest { name, indexes, force })
             }
             (None, Some(2)) => Request::Reset(v1::ResetConsumerRequest {
@@ -375,11 +379,11 @@ impl SimConsumerClients {
     /// The owner skips operations that are no longer retained, and sometimes those that have failed.
     pub(super) fn on_response(&mut self, name: &str, response: &Result<Response, ConsumerRejection>) {
         let repair = match response {
-            Err(ConsumerRejection::NoSuchConsumer(_)) => ConsumerRepairAction::Declare,
+            Err(ConsumerRejection::NoSuchConsumer(_)) => SimConsumerRepairAction::Declare,
             &Err(ConsumerRejection::OutOfRange { first, .. })
                 if self.is_fault_free || self.goes_wrong(10) =>
             {
-                ConsumerRepairAction::Reset(first)
+                SimConsumerRepairAction::Reset(first)
             }
             Ok(Response::Queues(listed)) => {
                 let dropped = listed
@@ -390,7 +394,7 @@ impl SimConsumerClients {
                 if indexes.is_empty() {
                     return;
                 }
-                ConsumerRepairAction::Drop(indexes)
+                SimConsumerRepairAction::Drop(indexes)
             }
             _ => return,
         };

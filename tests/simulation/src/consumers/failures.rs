@@ -6,7 +6,7 @@ use raftlog_consumers::stored::StoredQueueRow;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::SimClockReading;
-use super::lease::{FailureCountedAs, LeaseModel};
+use super::lease::{ConsumerLeaseFailureCategory, ConsumerLeaseModel};
 use crate::violation::{InvariantResult, check_invariant};
 
 /// A queue is a suspect, which may have a poison message, after this many expiries in a row.
@@ -15,7 +15,7 @@ const SUSPECT_EXPIRIES: u32 = 2;
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeaseFailureCause {
+pub(super) enum ConsumerLeaseFailureCause {
     Expired,
     /// The lease has exceeded `attempt_timeout`.
     TimedOut,
@@ -42,7 +42,7 @@ impl NackDelay {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct QueueFailureModel {
+pub(super) struct ConsumerQueueFailureModel {
     /// The number of leases of named workers that have expired in a row.
     expiries: u32,
     /// The queue has been no suspect before this time, or under another leader.
@@ -56,7 +56,7 @@ pub(super) struct QueueFailureModel {
     pub(super) wait: Option<NackDelay>,
 }
 
-impl QueueFailureModel {
+impl ConsumerQueueFailureModel {
     /// The failures that a new leader knows from a row that was checked.
     pub(super) fn of(moment: SimClockReading, row: &StoredQueueRow) -> Self {
         let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| NackDelay {
@@ -91,26 +91,26 @@ impl QueueFailureModel {
     pub(super) fn count(
         &mut self,
         now: MonotonicTime,
-        failure: LeaseFailureCause,
-        lease: &mut LeaseModel,
+        failure: ConsumerLeaseFailureCause,
+        lease: &mut ConsumerLeaseModel,
         max_attempts: u32,
     ) {
-        let is_new = lease.counted == FailureCountedAs::Nothing;
-        let is_fault =
-            failure != LeaseFailureCause::Expired || (is_new && (self.is_suspect() || !lease.is_named()));
-        if is_fault && lease.is_single && lease.counted != FailureCountedAs::Fault {
+        let is_new = lease.counted == ConsumerLeaseFailureCategory::Nothing;
+        let is_fault = failure != ConsumerLeaseFailureCause::Expired
+            || (is_new && (self.is_suspect() || !lease.is_named()));
+        if is_fault && lease.is_single && lease.counted != ConsumerLeaseFailureCategory::Fault {
             self.faults += 1;
-            lease.counted = FailureCountedAs::Fault;
+            lease.counted = ConsumerLeaseFailureCategory::Fault;
         } else if is_new {
-            lease.counted = FailureCountedAs::Failure;
+            lease.counted = ConsumerLeaseFailureCategory::Failure;
         }
         if !self.is_suspect() {
             self.suspect_since = now;
-            if failure == LeaseFailureCause::Reported {
+            if failure == ConsumerLeaseFailureCause::Reported {
                 self.expiries = 0;
             }
         }
-        if failure == LeaseFailureCause::Expired && is_new && lease.is_named() {
+        if failure == ConsumerLeaseFailureCause::Expired && is_new && lease.is_named() {
             self.expiries += 1;
         }
         self.may_be_parked |= max_attempts > 0 && self.faults + self.earlier_faults >= max_attempts;

@@ -7,7 +7,7 @@ use raftlog_time::MonotonicTime;
 use super::clients::LEASE_TIMEOUT;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeaseModelState {
+pub(super) enum ConsumerLeaseModelState {
     /// It has run since it was issued or inherited.
     Running,
     /// It runs again, because its worker has extended it after its end.
@@ -18,7 +18,7 @@ pub(super) enum LeaseModelState {
 
 /// The category under which the failure of a lease was counted. A lease is one attempt until it makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FailureCountedAs {
+pub(super) enum ConsumerLeaseFailureCategory {
     Nothing,
     Failure,
     /// A failure that counts towards `max_attempts`.
@@ -26,7 +26,7 @@ pub(super) enum FailureCountedAs {
 }
 
 #[derive(Debug)]
-pub(super) struct LeaseModel {
+pub(super) struct ConsumerLeaseModel {
     /// Unique in a run, whatever the token is.
     pub(super) number: u64,
     pub(super) token: String,
@@ -36,7 +36,7 @@ pub(super) struct LeaseModel {
     pub(super) pull: u64,
     /// The indexes of the operations that are not done.
     pub(super) operations: Vec<u64>,
-    pub(super) state: LeaseModelState,
+    pub(super) state: ConsumerLeaseModelState,
     pub(super) until: MonotonicTime,
     /// When it began, or an operation of it was last done.
     pub(super) progress_at: MonotonicTime,
@@ -48,10 +48,10 @@ pub(super) struct LeaseModel {
     pub(super) may_be_outdated: bool,
     /// An erasure has affected the lease, so its failure may not count, and its token may end with it.
     pub(super) may_be_erased: bool,
-    pub(super) counted: FailureCountedAs,
+    pub(super) counted: ConsumerLeaseFailureCategory,
 }
 
-impl LeaseModel {
+impl ConsumerLeaseModel {
     pub(super) fn issued(now: MonotonicTime, number: u64, pull: &v1::PullRequest, lease: &v1::Lease) -> Self {
         let operations = lease.operations.iter().map(|operation| operation.index);
         Self {
@@ -80,13 +80,13 @@ impl LeaseModel {
             pull: 0,
             is_single: operations.len() == 1,
             operations,
-            state: LeaseModelState::Running,
+            state: ConsumerLeaseModelState::Running,
             until: now + LEASE_TIMEOUT,
             progress_at: now,
             exclusive_until: MonotonicTime(0),
             may_be_outdated: false,
             may_be_erased: false,
-            counted: FailureCountedAs::Nothing,
+            counted: ConsumerLeaseFailureCategory::Nothing,
         }
     }
 
@@ -95,7 +95,7 @@ impl LeaseModel {
     }
 
     pub(super) fn runs(&self) -> bool {
-        self.state != LeaseModelState::Ended
+        self.state != ConsumerLeaseModelState::Ended
     }
 
     /// The model cannot tell whether a forced drop has ended a lease without operations.

@@ -8,8 +8,8 @@ use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_time::MonotonicTime;
 
 use super::clients::LEASE_TIMEOUT;
-use super::failures::{LeaseFailureCause, NackDelay, QueueFailureModel};
-use super::lease::{FailureCountedAs, LeaseModel, LeaseModelState};
+use super::failures::{ConsumerLeaseFailureCause, ConsumerQueueFailureModel, NackDelay};
+use super::lease::{ConsumerLeaseFailureCategory, ConsumerLeaseModel, ConsumerLeaseModelState};
 use super::progress::ConsumerProgressModel;
 use super::{ConsumerSimWorld, SimClockReading, SubjectIndexModel};
 use crate::coverage::{CoveragePoint, SimCoverage};
@@ -17,13 +17,13 @@ use crate::violation::{InvariantResult, check_invariant};
 
 /// The settings that limit attempts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct AttemptPolicyModel {
+pub(super) struct ConsumerRetryPolicyModel {
     max_attempts: u32,
     /// 0 if there is none.
     attempt_timeout_milliseconds: u64,
 }
 
-impl AttemptPolicyModel {
+impl ConsumerRetryPolicyModel {
     /// The policy after a declaration.
     pub(super) fn with(self, given: &v1::ConsumerSettings) -> Self {
         let attempt_timeout = given.attempt_timeout_milliseconds;
@@ -33,7 +33,7 @@ impl AttemptPolicyModel {
         }
     }
 
-    fn has_timed_out(self, now: MonotonicTime, lease: &LeaseModel) -> bool {
+    fn has_timed_out(self, now: MonotonicTime, lease: &ConsumerLeaseModel) -> bool {
         let timeout = Duration::from_millis(self.attempt_timeout_milliseconds);
         !timeout.is_zero() && now >= lease.progress_at + timeout
     }
@@ -41,7 +41,7 @@ impl AttemptPolicyModel {
 
 /// Excludes a worker from a queue until it has reported the outcome of its lease.
 #[derive(Debug)]
-struct WorkerExclusionModel {
+struct WorkerQueueExclusionModel {
     queue: String,
     worker: String,
     /// The number of the pull that got the lease.
@@ -49,19 +49,19 @@ struct WorkerExclusionModel {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct LeaseTableModel {
-    pub(super) policy: AttemptPolicyModel,
+pub(super) struct ConsumerLeaseTableModel {
+    pub(super) policy: ConsumerRetryPolicyModel,
     /// The last lease of each queue, unless its worker or a command has ended it.
-    by_queue: BTreeMap<String, LeaseModel>,
+    by_queue: BTreeMap<String, ConsumerLeaseModel>,
     /// The numbers of the leases that were acknowledged.
     acknowledged: BTreeSet<u64>,
-    failures: BTreeMap<String, QueueFailureModel>,
+    failures: BTreeMap<String, ConsumerQueueFailureModel>,
     /// The worker exclusions, by the number of the lease.
-    exclusions: BTreeMap<u64, WorkerExclusionModel>,
+    exclusions: BTreeMap<u64, WorkerQueueExclusionModel>,
 }
 
-impl LeaseTableModel {
-    pub(super) fn new(policy: AttemptPolicyModel) -> Self {
+impl ConsumerLeaseTableModel {
+    pub(super) fn new(policy: ConsumerRetryPolicyModel) -> Self {
         Self {
             policy,
             ..Self::default()
@@ -75,9 +75,9 @@ impl LeaseTableModel {
         progress: &ConsumerProgressModel,
         world: &mut ConsumerSimWorld,
     ) -> Self {
-        let mut leases = Self::new(AttemptPolicyModel::default().with(&stored.settings.to_wire()));
+        let mut leases = Self::new(ConsumerRetryPolicyModel::default().with(&stored.settings.to_wire()));
         for (queue, row) in &stored.rows {
-            let mut failures = QueueFailureModel::of(moment, row);
+            let mut failures = ConsumerQueueFailureModel::of(moment, row);
             // With the order `log`, the failure of an operation outside the filter is forgotten.
             let has_ended = stored.leases.contains_key(queue) || !progress.matches(world.log.of(row.next.0));
             if has_ended {
@@ -90,7 +90,7 @@ impl LeaseTableModel {
         }
         for (queue, lease) in &stored.leases {
             world.coverage.count(CoveragePoint::LeaseInherited);
-            let mut lease = LeaseModel::inherited(moment.now, world.handed_over[&lease.token], lease);
+            let mut lease = ConsumerLeaseModel::inherited(moment.now, world.handed_over[&lease.token], lease);
             lease.may_be_outdated = progress.is_one_queue();
             lease.may_be_erased = lease
                 .operations
@@ -101,24 +101,24 @@ impl LeaseTableModel {
         leases
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &LeaseModel> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &ConsumerLeaseModel> {
         self.by_queue.values()
     }
 
     /// The running leases of a worker, with their queues.
-    fn held_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a LeaseModel)> {
+    fn held_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a ConsumerLeaseModel)> {
         let leases = self.by_queue.iter();
         leases.filter(move |(_, lease)| lease.runs() && lease.worker == worker)
     }
 
     pub(super) fn may_run(&self, queue: &str) -> bool {
-        self.by_queue.get(queue).is_some_and(LeaseModel::may_run)
+        self.by_queue.get(queue).is_some_and(ConsumerLeaseModel::may_run)
     }
 
     fn is_suspect(&self, queue: &str) -> bool {
         self.failures
             .get(queue)
-            .is_some_and(QueueFailureModel::is_suspect)
+            .is_some_and(ConsumerQueueFailureModel::is_suspect)
     }
 
     /// Records the leases of one response, which all belong to this worker, with their queues.
@@ -126,11 +126,12 @@ impl LeaseTableModel {
         &mut self,
         now: MonotonicTime,
         worker: &str,
-        leases: Vec<(String, LeaseModel)>,
+        leases: Vec<(String, ConsumerLeaseModel)>,
         coverage: &mut SimCoverage,
     ) -> InvariantResult {
-        let runs_alone =
-            |(queue, lease): &(&String, &LeaseModel)| now < lease.exclusive_until && self.is_suspect(queue);
+        let runs_alone = |(queue, lease): &(&String, &ConsumerLeaseModel)| {
+            now < lease.exclusive_until && self.is_suspect(queue)
+        };
         let alone = self.held_by(worker).find(runs_alone);
         check_invariant(
             leases.is_empty() || alone.is_none(),
@@ -161,16 +162,16 @@ impl LeaseTableModel {
         )
     }
 
-    fn check_issue(&self, now: MonotonicTime, queue: &str, lease: &LeaseModel) -> InvariantResult {
+    fn check_issue(&self, now: MonotonicTime, queue: &str, lease: &ConsumerLeaseModel) -> InvariantResult {
         let worker = &lease.worker;
         let earlier = self.by_queue.get(queue);
         check_invariant(
-            !earlier.is_some_and(LeaseModel::runs),
+            !earlier.is_some_and(ConsumerLeaseModel::runs),
             "a queue has one lease at a time",
             || format!("'{queue}' has {earlier:?}"),
         )?;
         let is_barred =
-            |exclusion: &WorkerExclusionModel| exclusion.queue == queue && exclusion.worker == *worker;
+            |exclusion: &WorkerQueueExclusionModel| exclusion.queue == queue && exclusion.worker == *worker;
         check_invariant(
             !self.exclusions.values().any(is_barred),
             "a worker answers a lease that was taken from it before it gets the queue again",
@@ -197,10 +198,15 @@ impl LeaseTableModel {
             if !lease.runs() || now < lease.until {
                 continue;
             }
-            lease.state = LeaseModelState::Ended;
+            lease.state = ConsumerLeaseModelState::Ended;
             if !lease.operations.is_empty() {
                 let failures = self.failures.entry(queue.clone()).or_default();
-                failures.count(now, LeaseFailureCause::Expired, lease, self.policy.max_attempts);
+                failures.count(
+                    now,
+                    ConsumerLeaseFailureCause::Expired,
+                    lease,
+                    self.policy.max_attempts,
+                );
             }
         }
     }
@@ -278,7 +284,7 @@ impl LeaseTableModel {
             let through = lease.operations.first().map_or(last_done, |next| next - 1);
             progress.finish(&world.log, &queue, through);
             self.failures.remove(&queue);
-            lease.counted = FailureCountedAs::Nothing;
+            lease.counted = ConsumerLeaseFailureCategory::Nothing;
             lease.progress_at = moment.now;
         }
         let is_finished = last_done.is_some() && lease.operations.is_empty();
@@ -290,7 +296,7 @@ impl LeaseTableModel {
             }
             LeaseAction::Extend => {
                 if !lease.runs() {
-                    lease.state = LeaseModelState::Revived;
+                    lease.state = ConsumerLeaseModelState::Revived;
                 }
                 lease.until = moment.now + LEASE_TIMEOUT;
                 self.by_queue.insert(queue, lease);
@@ -303,7 +309,7 @@ impl LeaseTableModel {
     fn report(
         &mut self,
         moment: SimClockReading,
-        (queue, mut lease): (String, LeaseModel),
+        (queue, mut lease): (String, ConsumerLeaseModel),
         ack: &v1::Acknowledgement,
         progress: &ConsumerProgressModel,
         log: &SubjectIndexModel,
@@ -312,7 +318,7 @@ impl LeaseTableModel {
         if let Some(next) = lease.operations.first().copied() {
             failures.count(
                 moment.now,
-                LeaseFailureCause::Reported,
+                ConsumerLeaseFailureCause::Reported,
                 &mut lease,
                 self.policy.max_attempts,
             );
@@ -326,7 +332,7 @@ impl LeaseTableModel {
     }
 
     /// Records an extension that `attempt_timeout` has rejected.
-    fn time_out(&mut self, now: MonotonicTime, queue: String, mut lease: LeaseModel) {
+    fn time_out(&mut self, now: MonotonicTime, queue: String, mut lease: ConsumerLeaseModel) {
         if lease.has_valid_token() {
             self.exclude_worker(&queue, &lease);
         }
@@ -334,18 +340,18 @@ impl LeaseTableModel {
             let failures = self.failures.entry(queue.clone()).or_default();
             failures.count(
                 now,
-                LeaseFailureCause::TimedOut,
+                ConsumerLeaseFailureCause::TimedOut,
                 &mut lease,
                 self.policy.max_attempts,
             );
         }
-        lease.state = LeaseModelState::Ended;
+        lease.state = ConsumerLeaseModelState::Ended;
         self.by_queue.insert(queue, lease);
     }
 
-    fn exclude_worker(&mut self, queue: &str, lease: &LeaseModel) {
+    fn exclude_worker(&mut self, queue: &str, lease: &ConsumerLeaseModel) {
         if lease.is_named() {
-            let exclusion = WorkerExclusionModel {
+            let exclusion = WorkerQueueExclusionModel {
                 queue: queue.to_owned(),
                 worker: lease.worker.clone(),
                 pull: lease.pull,
@@ -373,9 +379,9 @@ impl LeaseTableModel {
             let still_fails = self
                 .failures
                 .get(queue)
-                .is_some_and(QueueFailureModel::has_expiries);
+                .is_some_and(ConsumerQueueFailureModel::has_expiries);
             if lease.operations.is_empty() && !still_fails {
-                lease.state = LeaseModelState::Ended;
+                lease.state = ConsumerLeaseModelState::Ended;
             }
         }
     }
@@ -383,7 +389,7 @@ impl LeaseTableModel {
     /// Records a retry of all queues. It leaves those with a running lease alone.
     pub(super) fn retry(&mut self, before: &StoredConsumer) {
         self.failures.retain(|queue, failures| {
-            if !self.by_queue.get(queue).is_some_and(LeaseModel::runs) {
+            if !self.by_queue.get(queue).is_some_and(ConsumerLeaseModel::runs) {
                 failures.reset_for_retry();
             }
             !before.rows.get(queue.as_str()).is_some_and(|row| row.is_parked)

@@ -42,8 +42,8 @@ use rand_chacha::ChaCha8Rng;
 
 use clients::{SimConsumerCall, SimConsumerClients};
 use progress::ConsumerProgressModel;
-pub(crate) use server::CheckedConsumerCore;
-use service::SimWorkerService;
+pub(crate) use server::ConsumerCoreWithOracle;
+use service::SimWorkerDeployment;
 pub use standalone::{run_consumers, run_managed_consumers};
 use subjects::SubjectIndexModel;
 
@@ -61,7 +61,7 @@ struct SimClockReading {
 
 /// A checkpoint that a core has sent.
 #[derive(Debug)]
-struct SentCheckpoint {
+struct SimConsumerCheckpointInFlight {
     number: u64,
     before: ReplicatedKvTable,
     changes: Arc<ReplicatedKvTableDelta>,
@@ -73,13 +73,13 @@ pub(crate) struct ConsumerSimWorld {
     pub(crate) log: SubjectIndexModel,
     pub(crate) clients: SimConsumerClients,
     /// Only some runs of the core alone have one.
-    service: Option<SimWorkerService>,
+    service: Option<SimWorkerDeployment>,
     pub(crate) coverage: SimCoverage,
     pub(crate) prints_trace: bool,
     /// The empty table, and the table after each committed checkpoint.
     tables: Vec<ReplicatedKvTable>,
     /// The checkpoints since the last that was committed.
-    sent: Vec<SentCheckpoint>,
+    sent: Vec<SimConsumerCheckpointInFlight>,
     last_sent: u64,
     committed: BTreeSet<u64>,
     /// The number of each lease that a handover may have stored, by its token.
@@ -117,7 +117,7 @@ impl ConsumerSimWorld {
     fn send(&mut self, before: ReplicatedKvTable, changes: Arc<ReplicatedKvTableDelta>) -> u64 {
         self.last_sent += 1;
         let number = self.last_sent;
-        self.sent.push(SentCheckpoint {
+        self.sent.push(SimConsumerCheckpointInFlight {
             number,
             before,
             changes,

@@ -5,8 +5,8 @@ use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::MonotonicTime;
 
-use super::lease::{LeaseModel, LeaseModelState};
-use super::leases::{AttemptPolicyModel, LeaseTableModel};
+use super::lease::{ConsumerLeaseModel, ConsumerLeaseModelState};
+use super::leases::{ConsumerLeaseTableModel, ConsumerRetryPolicyModel};
 use super::progress::{ConsumerProgressModel, done_through};
 use super::redelivery::ObservedRedelivery;
 use super::schedule::DeliveryScheduleModel;
@@ -18,7 +18,7 @@ use crate::violation::{InvariantResult, check_invariant};
 #[derive(Debug)]
 pub(super) struct ConsumerModel {
     pub(super) progress: ConsumerProgressModel,
-    pub(super) leases: LeaseTableModel,
+    pub(super) leases: ConsumerLeaseTableModel,
     pub(super) schedule: DeliveryScheduleModel,
     workers: WorkerRegistryModel,
 }
@@ -33,7 +33,7 @@ impl ConsumerModel {
     ) -> Self {
         Self {
             progress: ConsumerProgressModel::new(settings, position, log),
-            leases: LeaseTableModel::new(AttemptPolicyModel::default().with(settings)),
+            leases: ConsumerLeaseTableModel::new(ConsumerRetryPolicyModel::default().with(settings)),
             schedule: DeliveryScheduleModel::default().with("", settings),
             workers: WorkerRegistryModel::new(now),
         }
@@ -43,7 +43,7 @@ impl ConsumerModel {
     pub(super) fn of(moment: SimClockReading, stored: &StoredConsumer, world: &mut ConsumerSimWorld) -> Self {
         let progress = ConsumerProgressModel::of(stored, &world.log);
         Self {
-            leases: LeaseTableModel::of(moment, stored, &progress, world),
+            leases: ConsumerLeaseTableModel::of(moment, stored, &progress, world),
             schedule: DeliveryScheduleModel::of(stored),
             workers: WorkerRegistryModel::of(moment.now, stored),
             progress,
@@ -52,7 +52,7 @@ impl ConsumerModel {
 
     pub(super) fn reset(&mut self, position: u64, log: &SubjectIndexModel) {
         self.progress.reset(position, log);
-        self.leases = LeaseTableModel::new(self.leases.policy);
+        self.leases = ConsumerLeaseTableModel::new(self.leases.policy);
     }
 
     /// Checks that the core, or a checkpoint, agrees with the model.
@@ -61,7 +61,7 @@ impl ConsumerModel {
         let seen = (
             wire.filter.as_ref(),
             wire.order(),
-            AttemptPolicyModel::default().with(&wire),
+            ConsumerRetryPolicyModel::default().with(&wire),
         );
         let own = (
             Some(self.progress.filter()),
@@ -90,7 +90,7 @@ impl ConsumerModel {
     }
 
     /// The filter and the policy after a declaration with `update`.
-    fn declared(&self, worker: &str, given: &ConsumerSettings) -> (ConsumerFilter, AttemptPolicyModel) {
+    fn declared(&self, worker: &str, given: &ConsumerSettings) -> (ConsumerFilter, ConsumerRetryPolicyModel) {
         let only_adds = !worker.is_empty() && !self.progress.is_one_queue();
         let filter = match &given.filter {
             None => self.progress.filter().clone(),
@@ -167,7 +167,7 @@ impl ConsumerModel {
             return Ok(());
         }
         let is_busy = |worker: &str| {
-            let holds = |lease: &LeaseModel| lease.may_run() && lease.worker == worker;
+            let holds = |lease: &ConsumerLeaseModel| lease.may_run() && lease.worker == worker;
             pulling.contains(&worker) || self.leases.all().any(holds)
         };
         self.workers
@@ -259,7 +259,7 @@ impl ConsumerModel {
             self.workers.note_busy(now, worker);
         }
         for lease in self.leases.all() {
-            if lease.state == LeaseModelState::Running {
+            if lease.state == ConsumerLeaseModelState::Running {
                 self.workers.note_busy(now, &lease.worker);
             }
         }
@@ -286,7 +286,7 @@ impl ConsumerModel {
             self.schedule.check_lease(moment, lease, world)?;
             leases.push((
                 lease.subject.clone(),
-                LeaseModel::issued(now, *number, pull, lease),
+                ConsumerLeaseModel::issued(now, *number, pull, lease),
             ));
         }
         self.leases.issue(now, &pull.worker, leases, &mut world.coverage)

@@ -22,7 +22,7 @@ use super::clients::SimConsumerCall;
 use super::model::ConsumerModel;
 use super::redelivery::ObservedRedelivery;
 use super::schedule::DeliveryScheduleModel;
-use super::subject_state::ExpectedSubjectState;
+use super::subject_state::ExpectedSubjectDeliveryState;
 use super::{ConsumerSimWorld, SimClockReading, decode, erasure};
 use crate::coverage::CoveragePoint;
 use crate::invariants::bounded;
@@ -33,7 +33,7 @@ const STATUS_WAIT: Duration = Duration::from_millis(500);
 
 /// A call that has no response yet.
 #[derive(Debug)]
-struct PendingCallModel {
+struct PendingConsumerCallModel {
     client_call: SimConsumerCall,
     arrived: SimClockReading,
     commit: OperationIndex,
@@ -43,7 +43,7 @@ struct PendingCallModel {
     /// For a status request: the numbers of operations that parked queues have blocked since its arrival.
     parked: BTreeSet<u64>,
     /// For a query about a subject: the expected state at each moment since its arrival.
-    subject_states: Vec<ExpectedSubjectState>,
+    subject_states: Vec<ExpectedSubjectDeliveryState>,
     redelivery: Option<ObservedRedelivery>,
     /// It has changed what is stored.
     is_command: bool,
@@ -55,7 +55,7 @@ struct PendingCallModel {
 
 /// How far an epoch is with a handover that passes its leases on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum HandoverModelPhase {
+enum ConsumerHandoverModelPhase {
     #[default]
     NotBegun,
     /// No lease expires any more.
@@ -77,25 +77,25 @@ struct ConsumerEpochModel {
     /// The position of each consumer in `table`.
     positions: BTreeMap<Arc<str>, OperationIndex>,
     awaits_commit: bool,
-    handover: HandoverModelPhase,
+    handover: ConsumerHandoverModelPhase,
 }
 
 #[derive(Debug)]
-pub(crate) struct CheckedConsumerCore {
+pub(crate) struct ConsumerCoreWithOracle {
     core: ConsumerCore,
     limits: ConsumerLimits,
     loaded: ReplicatedKvTable,
     epoch: ConsumerEpochModel,
     /// The node's latest report of the log time, and when it came. `None` below feature level 5.
     log_time: Option<(UnixMicros, MonotonicTime)>,
-    calls: BTreeMap<ConsumerCallId, PendingCallModel>,
+    calls: BTreeMap<ConsumerCallId, PendingConsumerCallModel>,
     last_call: u64,
     /// Reads that have not begun.
     reads: Vec<ConsumerReadRequest>,
     weight_max: usize,
 }
 
-impl CheckedConsumerCore {
+impl ConsumerCoreWithOracle {
     pub(crate) fn new(limits: ConsumerLimits, world: &mut ConsumerSimWorld) -> Self {
         Self {
             core: ConsumerCore::new(limits, world.clients.random.random()),
@@ -130,7 +130,7 @@ impl CheckedConsumerCore {
 
     fn begin_handover(&mut self) {
         if self.core.is_serving() && self.log_time.is_some() {
-            self.epoch.handover = HandoverModelPhase::Begun;
+            self.epoch.handover = ConsumerHandoverModelPhase::Begun;
         }
     }
 
@@ -145,12 +145,12 @@ impl CheckedConsumerCore {
 
     /// Checks a core that says that its process may end.
     pub(super) fn check_stop(&self, world: &mut ConsumerSimWorld) -> InvariantResult {
-        let is_stored = self.epoch.handover == HandoverModelPhase::Sent && !self.epoch.awaits_commit;
+        let is_stored = self.epoch.handover == ConsumerHandoverModelPhase::Sent && !self.epoch.awaits_commit;
         if is_stored {
             world.coverage.count(CoveragePoint::StoppedCleanly);
         }
         check_invariant(
-            is_stored || self.epoch.is_full || self.epoch.handover == HandoverModelPhase::NotBegun,
+            is_stored || self.epoch.is_full || self.epoch.handover == ConsumerHandoverModelPhase::NotBegun,
             "a clean stop waits for its last checkpoint",
             || format!("{:?}", self.epoch),
         )
@@ -287,7 +287,7 @@ impl CheckedConsumerCore {
         {
             model.pull(pull, &mut world.coverage);
         }
-        let asked = PendingCallModel {
+        let asked = PendingConsumerCallModel {
             arrived,
             commit,
             finished: model.map(|model| model.progress.finished),
@@ -486,7 +486,7 @@ impl CheckedConsumerCore {
         });
         erasure::check_leases(&late, commit, world)?;
         self.handle_effects(now, early, world)?;
-        if self.epoch.handover == HandoverModelPhase::NotBegun {
+        if self.epoch.handover == ConsumerHandoverModelPhase::NotBegun {
             for model in self.epoch.models.values_mut() {
                 model.leases.expire(now);
             }
@@ -608,7 +608,7 @@ impl CheckedConsumerCore {
                 subject_of(&asked.client_call.request),
                 self.epoch.models.get(name),
             ) {
-                asked.subject_states.push(ExpectedSubjectState::of(
+                asked.subject_states.push(ExpectedSubjectDeliveryState::of(
                     moment, subject, model, current, &world.log,
                 ));
                 asked.subject_states.dedup();
@@ -621,7 +621,7 @@ impl CheckedConsumerCore {
         &self,
         moment: SimClockReading,
         response: &v1::ListConsumersResponse,
-        asked: &PendingCallModel,
+        asked: &PendingConsumerCallModel,
         world: &mut ConsumerSimWorld,
     ) -> InvariantResult {
         let name = asked.client_call.name;
@@ -642,7 +642,7 @@ impl CheckedConsumerCore {
         )?;
         let Some(queue) = queue else { return Ok(()) };
         world.coverage.count(CoveragePoint::SubjectStateChecked);
-        let latest = ExpectedSubjectState::of(moment, subject, model, &current, &world.log);
+        let latest = ExpectedSubjectDeliveryState::of(moment, subject, model, &current, &world.log);
         let mut sights = asked.subject_states.iter().chain([&latest]);
         check_invariant(
             sights.any(|visibility| visibility.fits(queue, asked.commit)),
@@ -691,13 +691,13 @@ impl CheckedConsumerCore {
             let stored = consumers.get(&change.name);
             self.check(&change.name, stored, world)?;
             check_invariant(
-                self.epoch.handover != HandoverModelPhase::NotBegun
+                self.epoch.handover != ConsumerHandoverModelPhase::NotBegun
                     || stored.is_none_or(|stored| stored.leases.is_empty()),
                 "only a handover at feature level 5 leaves leases in the table",
                 || format!("{stored:?}"),
             )?;
         }
-        if self.epoch.handover != HandoverModelPhase::NotBegun {
+        if self.epoch.handover != ConsumerHandoverModelPhase::NotBegun {
             let leases = self.epoch.models.values().flat_map(|model| model.leases.all());
             world
                 .handed_over
@@ -719,10 +719,10 @@ impl CheckedConsumerCore {
         for name in world.clients.names() {
             self.check(name, consumers.get(name), world)?;
         }
-        if self.epoch.handover == HandoverModelPhase::NotBegun {
+        if self.epoch.handover == ConsumerHandoverModelPhase::NotBegun {
             return Ok(());
         }
-        self.epoch.handover = HandoverModelPhase::Sent;
+        self.epoch.handover = ConsumerHandoverModelPhase::Sent;
         for (name, stored) in consumers {
             self.epoch.models[name].check_handover(stored)?;
         }
@@ -827,7 +827,7 @@ impl CheckedConsumerCore {
 }
 
 /// The workers whose pulls wait at a consumer.
-fn pulling<'a>(calls: &'a BTreeMap<ConsumerCallId, PendingCallModel>, name: &str) -> Vec<&'a str> {
+fn pulling<'a>(calls: &'a BTreeMap<ConsumerCallId, PendingConsumerCallModel>, name: &str) -> Vec<&'a str> {
     let workers = calls
         .values()
         .filter_map(|asked| match &asked.client_call.request {
@@ -864,7 +864,7 @@ fn positions_of(consumers: &BTreeMap<Arc<str>, StoredConsumer>) -> BTreeMap<Arc<
 /// A status shows one moment between its call and its response.
 fn check_status(
     status: &v1::ConsumerStatus,
-    asked: &PendingCallModel,
+    asked: &PendingConsumerCallModel,
     model: &ConsumerModel,
     world: &mut ConsumerSimWorld,
 ) -> InvariantResult {
@@ -901,7 +901,7 @@ fn check_status(
 fn check_scheduled(
     moment: SimClockReading,
     status: &v1::ConsumerStatus,
-    asked: &PendingCallModel,
+    asked: &PendingConsumerCallModel,
     model: &ConsumerModel,
     world: &mut ConsumerSimWorld,
 ) -> InvariantResult {

@@ -28,20 +28,20 @@ const LONG_DELAY_MILLISECONDS: u64 = 12_000;
 /// Subjects and prefixes, each sorted.
 type SimFilterEntries = [&'static [&'static str]; 2];
 
-const VERSIONS: [SimServiceVersion; 9] = [
-    SimServiceVersion::TAKING_ALL,
-    SimServiceVersion::named([&["s0"], &[]]),
-    SimServiceVersion::named([&["s0", "s2"], &[]]),
-    SimServiceVersion::named([&["s0", "s1", "s3"], &[]]),
-    SimServiceVersion::named([&[], &["s1"]]),
-    SimServiceVersion::named([&["s2"], &["s1"]]),
-    SimServiceVersion::named([&[], &["s"]]),
-    SimServiceVersion {
+const VERSIONS: [SimWorkerDeploymentRevision; 9] = [
+    SimWorkerDeploymentRevision::TAKING_ALL,
+    SimWorkerDeploymentRevision::named([&["s0"], &[]]),
+    SimWorkerDeploymentRevision::named([&["s0", "s2"], &[]]),
+    SimWorkerDeploymentRevision::named([&["s0", "s1", "s3"], &[]]),
+    SimWorkerDeploymentRevision::named([&[], &["s1"]]),
+    SimWorkerDeploymentRevision::named([&["s2"], &["s1"]]),
+    SimWorkerDeploymentRevision::named([&[], &["s"]]),
+    SimWorkerDeploymentRevision {
         is_named: true,
         entries: None,
         delay_milliseconds: None,
     },
-    SimServiceVersion {
+    SimWorkerDeploymentRevision {
         is_named: false,
         entries: Some([&["s0"], &["s1"]]),
         delay_milliseconds: None,
@@ -49,14 +49,14 @@ const VERSIONS: [SimServiceVersion; 9] = [
 ];
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SimServiceVersion {
+pub(super) struct SimWorkerDeploymentRevision {
     is_named: bool,
     /// `None` if it declares no filter, and takes whatever the consumer has.
     entries: Option<SimFilterEntries>,
     pub(super) delay_milliseconds: Option<u64>,
 }
 
-impl SimServiceVersion {
+impl SimWorkerDeploymentRevision {
     pub(super) const TAKING_ALL: Self = Self::named([&[], &[]]);
 
     const fn named(entries: SimFilterEntries) -> Self {
@@ -87,14 +87,14 @@ impl SimServiceVersion {
 
 /// The pod that has made a call, and the number of its latest declaration or pull at that time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PodCallId {
+pub(super) struct SimWorkerCallId {
     pod: u64,
     call: u64,
 }
 
 /// A lease that a pod holds, with its running handler.
 #[derive(Debug)]
-struct SimHandlerTask {
+struct SimConsumerHandlerTask {
     number: u64,
     token: String,
     indexes: Vec<u64>,
@@ -106,7 +106,7 @@ struct SimHandlerTask {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WorkerPodPhase {
+enum SimWorkerPodPhase {
     Declaring,
     Pulling,
     /// The pod has abandoned its pull, and ends when it has reported the outcomes of its leases.
@@ -116,15 +116,15 @@ enum WorkerPodPhase {
 #[derive(Debug)]
 struct SimWorkerPod {
     id: u64,
-    version: SimServiceVersion,
-    phase: WorkerPodPhase,
+    version: SimWorkerDeploymentRevision,
+    phase: SimWorkerPodPhase,
     /// The number of its latest declaration or pull. It ignores the responses to earlier ones.
     last_call: u64,
     /// The number of the last pull whose response it has taken.
     last_completed_pull: u64,
     /// When the pod abandons its latest declaration or pull, if that has no response yet, and makes the next.
     call_at: MonotonicTime,
-    tasks: Vec<SimHandlerTask>,
+    tasks: Vec<SimConsumerHandlerTask>,
 }
 
 impl SimWorkerPod {
@@ -137,18 +137,18 @@ impl SimWorkerPod {
     }
 
     fn drain(&mut self) {
-        self.phase = WorkerPodPhase::Draining;
+        self.phase = SimWorkerPodPhase::Draining;
         self.call_at = MonotonicTime::NEVER;
     }
 }
 
 #[derive(Debug)]
-pub(super) struct SimWorkerService {
+pub(super) struct SimWorkerDeployment {
     pub(super) consumer: &'static str,
     order: ConsumerOrder,
     max_attempts: u32,
     /// The version that is being rolled out.
-    target: SimServiceVersion,
+    target: SimWorkerDeploymentRevision,
     replicas: usize,
     pods: Vec<SimWorkerPod>,
     last_pod: u64,
@@ -160,7 +160,7 @@ pub(super) struct SimWorkerService {
     hang_one_in: u32,
 }
 
-impl SimWorkerService {
+impl SimWorkerDeployment {
     /// Takes over one of the consumers, and starts its pods.
     pub(super) fn new(clients: &mut SimConsumerClients) -> Self {
         let (consumer, order) = clients.leave_to_service();
@@ -168,7 +168,7 @@ impl SimWorkerService {
             consumer,
             order,
             max_attempts: clients.one_of(&[0, 1, 1, 3]),
-            target: SimServiceVersion::TAKING_ALL,
+            target: SimWorkerDeploymentRevision::TAKING_ALL,
             replicas: clients.one_of(&[1, 2, 3]),
             pods: Vec::new(),
             last_pod: 0,
@@ -176,7 +176,11 @@ impl SimWorkerService {
             kill_every: clients.one_of(&[0, 30, 150]),
             hang_one_in: clients.one_of(&[5, 40]),
         };
-        service.roll_out(MonotonicTime(0), SimServiceVersion::any(clients), clients);
+        service.roll_out(
+            MonotonicTime(0),
+            SimWorkerDeploymentRevision::any(clients),
+            clients,
+        );
         service
     }
 
@@ -184,7 +188,7 @@ impl SimWorkerService {
     pub(super) fn roll_out(
         &mut self,
         now: MonotonicTime,
-        version: SimServiceVersion,
+        version: SimWorkerDeploymentRevision,
         clients: &mut SimConsumerClients,
     ) {
         self.pods.iter_mut().for_each(SimWorkerPod::drain);
@@ -197,24 +201,29 @@ impl SimWorkerService {
     /// Replaces the oldest pod. Sometimes that begins the deployment of another version.
     pub(super) fn roll_one(&mut self, now: MonotonicTime, clients: &mut SimConsumerClients) {
         if clients.is_fault_free || clients.goes_wrong(3) {
-            self.target = SimServiceVersion::any(clients);
+            self.target = SimWorkerDeploymentRevision::any(clients);
         }
         if let Some(oldest) = self
             .pods
             .iter_mut()
-            .find(|pod| pod.phase != WorkerPodPhase::Draining)
+            .find(|pod| pod.phase != SimWorkerPodPhase::Draining)
         {
             oldest.drain();
         }
         self.start(now, self.target, clients);
     }
 
-    fn start(&mut self, now: MonotonicTime, version: SimServiceVersion, clients: &mut SimConsumerClients) {
+    fn start(
+        &mut self,
+        now: MonotonicTime,
+        version: SimWorkerDeploymentRevision,
+        clients: &mut SimConsumerClients,
+    ) {
         self.last_pod += 1;
         self.pods.push(SimWorkerPod {
             id: self.last_pod,
             version,
-            phase: WorkerPodPhase::Declaring,
+            phase: SimWorkerPodPhase::Declaring,
             last_call: 0,
             last_completed_pull: 0,
             call_at: now + TICK + clients.span(400),
@@ -250,20 +259,20 @@ impl SimWorkerService {
         for mut pod in std::mem::take(&mut self.pods) {
             if pod.tasks.iter().any(|task| task.kills && task.ends_at <= now) {
                 coverage.count(CoveragePoint::WorkerKilled);
-                if pod.phase != WorkerPodPhase::Draining {
+                if pod.phase != SimWorkerPodPhase::Draining {
                     self.start(now, pod.version, clients);
                 }
                 continue;
             }
             errands.extend(self.acknowledge(now, &mut pod, clients));
             match pod.phase {
-                WorkerPodPhase::Declaring if pod.call_at <= now => {
+                SimWorkerPodPhase::Declaring if pod.call_at <= now => {
                     errands.push(self.declare(now, &mut pod, clients));
                 }
-                WorkerPodPhase::Pulling if pod.call_at <= now => {
+                SimWorkerPodPhase::Pulling if pod.call_at <= now => {
                     errands.extend(self.pull(now, wait_milliseconds, &mut pod, clients));
                 }
-                WorkerPodPhase::Draining if pod.tasks.is_empty() => continue,
+                SimWorkerPodPhase::Draining if pod.tasks.is_empty() => continue,
                 _ => {}
             }
             self.pods.push(pod);
@@ -276,7 +285,7 @@ impl SimWorkerService {
             name: self.consumer,
             request,
             leases: Vec::new(),
-            sender: Some(PodCallId {
+            sender: Some(SimWorkerCallId {
                 pod: pod.id,
                 call: pod.last_call,
             }),
@@ -419,7 +428,10 @@ impl SimWorkerService {
         }
         let delay = if clients.goes_wrong(8) { 4_000 } else { 0 };
         let arrives_at = now + clients.span(delay);
-        if pod.phase == WorkerPodPhase::Draining || sender.call != pod.last_call || arrives_at > pod.call_at {
+        if pod.phase == SimWorkerPodPhase::Draining
+            || sender.call != pod.last_call
+            || arrives_at > pod.call_at
+        {
             return None;
         }
         let pause = if clients.is_fault_free { 10 } else { 500 };
@@ -438,7 +450,7 @@ impl SimWorkerService {
                         (false, false) => 200,
                     };
                     let ends_at = arrives_at + TICK + clients.span(takes);
-                    pod.tasks.push(SimHandlerTask {
+                    pod.tasks.push(SimConsumerHandlerTask {
                         number: *number,
                         token: lease.token.clone(),
                         indexes,
@@ -448,11 +460,11 @@ impl SimWorkerService {
                     });
                 }
             }
-            Ok(_) => pod.phase = WorkerPodPhase::Pulling,
+            Ok(_) => pod.phase = SimWorkerPodPhase::Pulling,
             Err(rejection) => {
                 pod.call_at = arrives_at + RETRY_WAIT;
                 if matches!(rejection, ConsumerRejection::NoSuchConsumer(_)) {
-                    pod.phase = WorkerPodPhase::Declaring;
+                    pod.phase = SimWorkerPodPhase::Declaring;
                 }
             }
         }

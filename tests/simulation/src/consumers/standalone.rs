@@ -21,9 +21,9 @@ use rand_chacha::ChaCha8Rng;
 
 use super::clients::SimConsumerCall;
 use super::management::{self, ConsumerSimScenario};
-use super::service::{SimServiceVersion, SimWorkerService};
+use super::service::{SimWorkerDeployment, SimWorkerDeploymentRevision};
 use super::workers::ENTRY_STAYS_FOR;
-use super::{CheckedConsumerCore, ConsumerSimWorld, decode, filters};
+use super::{ConsumerCoreWithOracle, ConsumerSimWorld, decode, filters};
 use crate::coverage::SimCoverage;
 use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
@@ -43,13 +43,13 @@ const IDLE_PERIOD: Duration = Duration::from_secs(70);
 
 /// How often clients call.
 #[derive(Debug, Clone, Copy)]
-struct ClientCallRate {
+struct SimConsumerCallRate {
     turn_milliseconds_max: u64,
     /// How long the pulls of the service wait after the faults.
     wait_milliseconds: u64,
 }
 
-impl ClientCallRate {
+impl SimConsumerCallRate {
     const FAST: Self = Self {
         turn_milliseconds_max: 150,
         wait_milliseconds: 300,
@@ -111,12 +111,12 @@ enum ConsumerSimEvent {
 
 struct ConsumerSimRun {
     world: ConsumerSimWorld,
-    server: CheckedConsumerCore,
+    server: ConsumerCoreWithOracle,
     limits: ConsumerLimits,
     subjects: u32,
     read_milliseconds_max: u64,
     fault_milliseconds_max: u64,
-    pace: ClientCallRate,
+    pace: SimConsumerCallRate,
     drops_history: bool,
     has_log_clock: bool,
     /// The process was asked to stop.
@@ -145,15 +145,15 @@ impl ConsumerSimRun {
             cache_bytes: world.clients.one_of(&[0, 3_000, 30_000, 30_000, 8 << 20]),
         };
         let has_service = !world.clients.goes_wrong(4);
-        world.service = has_service.then(|| SimWorkerService::new(&mut world.clients));
+        world.service = has_service.then(|| SimWorkerDeployment::new(&mut world.clients));
         let mut run = Self {
-            server: CheckedConsumerCore::new(limits, &mut world),
+            server: ConsumerCoreWithOracle::new(limits, &mut world),
             limits,
             subjects: world.clients.one_of(&[1, 4, 20, 20]),
             read_milliseconds_max: world.clients.one_of(&[0, 20, 20, 1_500]),
             // A queue becomes a suspect only if a leader stays for several timeouts of leases.
             fault_milliseconds_max: world.clients.one_of(&[3_000, 3_000, 15_000]),
-            pace: ClientCallRate::FAST,
+            pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
             has_log_clock: !world.clients.goes_wrong(3),
             is_stopping: false,
@@ -227,9 +227,9 @@ impl ConsumerSimRun {
 
     /// Leaves the service with new pods that take everything that its consumer has.
     fn deploy_last_version(&mut self) -> InvariantResult {
-        let mut version = SimServiceVersion::TAKING_ALL;
+        let mut version = SimWorkerDeploymentRevision::TAKING_ALL;
         if self.world.clients.random.random_ratio(1, 3) {
-            version = SimServiceVersion::any(&mut self.world.clients);
+            version = SimWorkerDeploymentRevision::any(&mut self.world.clients);
             self.deploy_slowly(version)?;
         }
         self.roll_out(version);
@@ -237,8 +237,8 @@ impl ConsumerSimRun {
     }
 
     /// Changes versions and leaders a few times, minutes apart. Then the filter and the delay have to follow the last version.
-    fn deploy_slowly(&mut self, last: SimServiceVersion) -> InvariantResult {
-        self.set_pace(ClientCallRate::SLOW);
+    fn deploy_slowly(&mut self, last: SimWorkerDeploymentRevision) -> InvariantResult {
+        self.set_pace(SimConsumerCallRate::SLOW);
         for _ in 0..2 {
             self.append();
             match self.world.clients.random.random_range(0..5) {
@@ -255,13 +255,13 @@ impl ConsumerSimRun {
         self.append();
         self.roll_out(last);
         self.run_until(self.now + ENTRY_STAYS_FOR + REMOVAL_MARGIN)?;
-        self.set_pace(ClientCallRate::FAST);
+        self.set_pace(SimConsumerCallRate::FAST);
         self.check_filter(last)?;
         self.check_delay(last)
     }
 
     /// Checks that the committed delay is that of the only version of the service.
-    fn check_delay(&self, version: SimServiceVersion) -> InvariantResult {
+    fn check_delay(&self, version: SimWorkerDeploymentRevision) -> InvariantResult {
         let (Some(service), Some(declared)) = (&self.world.service, version.delay_milliseconds) else {
             return Ok(());
         };
@@ -275,7 +275,7 @@ impl ConsumerSimRun {
     }
 
     /// Checks that the committed filter selects just what the only version of the service has declared.
-    fn check_filter(&self, version: SimServiceVersion) -> InvariantResult {
+    fn check_filter(&self, version: SimWorkerDeploymentRevision) -> InvariantResult {
         let (Some(service), Some(declared)) = (&self.world.service, version.filter()) else {
             return Ok(());
         };
@@ -291,7 +291,7 @@ impl ConsumerSimRun {
         )
     }
 
-    fn roll_out(&mut self, version: SimServiceVersion) {
+    fn roll_out(&mut self, version: SimWorkerDeploymentRevision) {
         if let Some(service) = &mut self.world.service {
             service.roll_out(self.now, version, &mut self.world.clients);
         }
@@ -303,7 +303,7 @@ impl ConsumerSimRun {
         }
     }
 
-    fn set_pace(&mut self, pace: ClientCallRate) {
+    fn set_pace(&mut self, pace: SimConsumerCallRate) {
         self.pace = pace;
         self.cancel_turn();
         self.schedule(0, ConsumerSimEvent::Turn);
@@ -320,7 +320,7 @@ impl ConsumerSimRun {
                 .world
                 .service
                 .as_ref()
-                .map_or(MonotonicTime::NEVER, SimWorkerService::deadline);
+                .map_or(MonotonicTime::NEVER, SimWorkerDeployment::deadline);
             let deadline = self.server.core().deadline().min(of_service).min(end);
             if let Some(next) = self
                 .event_queue
@@ -510,7 +510,7 @@ impl ConsumerSimRun {
         if self.is_stopping || self.world.clients.goes_wrong(2) {
             self.is_stopping = false;
             self.process += 1;
-            self.server = CheckedConsumerCore::new(self.limits, &mut self.world);
+            self.server = ConsumerCoreWithOracle::new(self.limits, &mut self.world);
         }
         self.control(ConsumersControl::End)
     }

@@ -9,7 +9,7 @@ use super::model::ConsumerModel;
 use super::{SimClockReading, SubjectIndexModel};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ExpectedSubjectState {
+pub(super) struct ExpectedSubjectDeliveryState {
     order: ConsumerOrder,
     position: OperationIndex,
     /// The first operation that is not done.
@@ -20,7 +20,7 @@ pub(super) struct ExpectedSubjectState {
     is_parked: bool,
 }
 
-impl ExpectedSubjectState {
+impl ExpectedSubjectDeliveryState {
     pub(super) fn of(
         moment: SimClockReading,
         subject: &str,

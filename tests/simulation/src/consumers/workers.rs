@@ -14,7 +14,7 @@ use crate::violation::{InvariantResult, check_invariant};
 pub(super) const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Default)]
-struct WorkerModel {
+struct ConsumerWorkerModel {
     /// The filter of its latest pull. Without one, it has every entry.
     filter: Option<ConsumerFilter>,
     /// The delay of its latest pull. Without one, it relies on that of the consumer.
@@ -27,7 +27,7 @@ struct WorkerModel {
 
 /// A declaration with `update` and a filter.
 #[derive(Debug, PartialEq, Eq)]
-struct FilterUpdateModel {
+struct ConsumerFilterUpdateModel {
     worker: String,
     filter: ConsumerFilter,
 }
@@ -36,14 +36,14 @@ struct FilterUpdateModel {
 pub(super) struct WorkerRegistryModel {
     /// This leader has served the consumer since this time.
     since: MonotonicTime,
-    by_name: BTreeMap<String, WorkerModel>,
-    latest_update: Option<FilterUpdateModel>,
+    by_name: BTreeMap<String, ConsumerWorkerModel>,
+    latest_update: Option<ConsumerFilterUpdateModel>,
     /// The delay of the latest update that has had one.
     updated_delay: Option<Duration>,
 }
 
-fn update_of(stored: &StoredConsumer) -> Option<FilterUpdateModel> {
-    stored.update.as_ref().map(|update| FilterUpdateModel {
+fn update_of(stored: &StoredConsumer) -> Option<ConsumerFilterUpdateModel> {
+    stored.update.as_ref().map(|update| ConsumerFilterUpdateModel {
         worker: update.worker.as_str().to_owned(),
         filter: (*update.filter).clone(),
     })
@@ -77,7 +77,7 @@ impl WorkerRegistryModel {
             self.updated_delay = Some(Duration::from_millis(delay));
         }
         if let Some(filter) = &given.filter {
-            self.latest_update = Some(FilterUpdateModel {
+            self.latest_update = Some(ConsumerFilterUpdateModel {
                 worker: name.to_owned(),
                 filter: filter.clone(),
             });
@@ -111,8 +111,8 @@ impl WorkerRegistryModel {
         is_busy: impl Fn(&str) -> bool,
     ) -> InvariantResult {
         let describe = || format!("{before:?} becomes {after:?} with {self:?}");
-        let permits = |update: &FilterUpdateModel| {
-            let has_filter = |worker: &WorkerModel| worker.filter.as_ref() == Some(&update.filter);
+        let permits = |update: &ConsumerFilterUpdateModel| {
+            let has_filter = |worker: &ConsumerWorkerModel| worker.filter.as_ref() == Some(&update.filter);
             let mut siblings = self.by_name.iter().filter(|(_, worker)| has_filter(worker));
             let is_wanted = is_busy(&update.worker) || siblings.any(|(name, _)| is_busy(name));
             covers(after, &update.filter) && is_wanted
@@ -122,7 +122,7 @@ impl WorkerRegistryModel {
             "an entry is removed only if the latest update lacks it, and a worker with its filter still pulls",
             describe,
         )?;
-        let loses_subjects = |worker: &WorkerModel| {
+        let loses_subjects = |worker: &ConsumerWorkerModel| {
             let own = worker.filter.as_ref().unwrap_or(before);
             let mut subjects = samples(own).chain(samples(before));
             subjects.any(|subject| {

@@ -12,7 +12,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
 use super::scenario::{BATCH_LIMIT, DeliverySimScenario, PoisonMessageKind};
-use super::store::{SimParkingState, SimParkingStore};
+use super::store::{SimDeadLetterState, SimDeadLetterStore};
 use crate::violation::{InvariantResult, check_invariant};
 
 #[derive(Debug)]
@@ -23,12 +23,12 @@ pub(super) struct DeliveryChecker<'a> {
     execution_count: u64,
     /// Operations that a scheduler has reported as executed, dropped or skipped.
     done: BTreeSet<OperationIndex>,
-    incarnation: SchedulerIncarnation<'a>,
+    incarnation: ObservedDeliveryScheduler<'a>,
 }
 
 /// The observed state of the current scheduler.
 #[derive(Debug, Default)]
-struct SchedulerIncarnation<'a> {
+struct ObservedDeliveryScheduler<'a> {
     running: BTreeMap<DeliveryAttemptId, Vec<OperationIndex>>,
     /// The last operation of each subject that it has reported as executed.
     last_executed: BTreeMap<&'a str, OperationIndex>,
@@ -38,12 +38,12 @@ struct SchedulerIncarnation<'a> {
     /// Operations without a subject that it has set aside.
     alone: BTreeSet<OperationIndex>,
     is_stopped: bool,
-    evidence: OutageEvidenceModel,
+    evidence: EndpointOutageDetectionModel,
 }
 
 /// Distinguishes the failures of an operation from an outage. Attempts are numbered in the order in which they begin.
 #[derive(Debug, Default)]
-struct OutageEvidenceModel {
+struct EndpointOutageDetectionModel {
     attempts: u64,
     /// The latest attempt that has executed something.
     succeeded: u64,
@@ -55,7 +55,7 @@ struct OutageEvidenceModel {
     fail_alone: BTreeSet<OperationIndex>,
 }
 
-impl OutageEvidenceModel {
+impl EndpointOutageDetectionModel {
     fn attempt(&mut self, id: DeliveryAttemptId) {
         self.attempts += 1;
         self.running.insert(id, (self.attempts, self.succeeded));
@@ -91,12 +91,12 @@ impl<'a> DeliveryChecker<'a> {
             executions: BTreeMap::new(),
             execution_count: 0,
             done: BTreeSet::new(),
-            incarnation: SchedulerIncarnation::default(),
+            incarnation: ObservedDeliveryScheduler::default(),
         }
     }
 
-    pub(super) fn crashed(&mut self, state: &SimParkingState) {
-        self.incarnation = SchedulerIncarnation::default();
+    pub(super) fn crashed(&mut self, state: &SimDeadLetterState) {
+        self.incarnation = ObservedDeliveryScheduler::default();
         let alone = state.parked.values().filter(|entry| entry.subject.is_empty());
         self.incarnation.alone.extend(alone.map(|entry| entry.index));
     }
@@ -131,7 +131,7 @@ impl<'a> DeliveryChecker<'a> {
         now: MonotonicTime,
         id: DeliveryAttemptId,
         operations: &[LogOperation],
-        state: &SimParkingState,
+        state: &SimDeadLetterState,
     ) -> InvariantResult {
         let config = &self.scenario.config;
         let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
@@ -203,7 +203,7 @@ impl<'a> DeliveryChecker<'a> {
     pub(super) fn depends_on_durable(
         &self,
         operations: &[LogOperation],
-        store: &SimParkingStore,
+        store: &SimDeadLetterStore,
     ) -> InvariantResult {
         let config = &self.scenario.config;
         // Nothing waits for the skips of the policy.
@@ -292,7 +292,7 @@ impl<'a> DeliveryChecker<'a> {
     pub(super) fn report(
         &mut self,
         report: &DeliveryProgressReport,
-        state: &SimParkingState,
+        state: &SimDeadLetterState,
     ) -> InvariantResult {
         let mut executed: Vec<_> = report.results.iter().map(|(index, _)| *index).collect();
         for change in &report.changes {

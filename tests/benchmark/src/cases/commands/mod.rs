@@ -30,7 +30,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(mut_arg("duration", |duration| duration.default_value("3s")))]
-pub(crate) struct CommandBenchArgs {
+pub(crate) struct EventSourcingBenchArgs {
     /// What to measure [default: all]
     #[arg(long, value_name = "ROW,...", value_delimiter = ',', value_enum)]
     rows: Vec<CommandBenchRow>,
@@ -68,12 +68,12 @@ pub(crate) struct CommandBenchArgs {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct CommandBenchCase {
+struct EventSourcingBenchCase {
     system: ComparedSystem,
     scale: SubjectScale,
 }
 
-pub(crate) async fn run(flags: &CommandBenchArgs) -> Result<()> {
+pub(crate) async fn run(flags: &EventSourcingBenchArgs) -> Result<()> {
     ensure!(
         flags.baseline_sdks.is_some() || !flags.rows.contains(&CommandBenchRow::BaselineSdkLoads),
         "the row baseline-sdk-loads has no SDK: give --baseline-sdks"
@@ -85,7 +85,7 @@ pub(crate) async fn run(flags: &CommandBenchArgs) -> Result<()> {
     );
     let rows = cases.iter().flat_map(|&case| flags.rows_of(case));
     let clients: Vec<_> = rows.filter_map(CommandBenchRow::special_client).collect();
-    let benchmark = CommandBenchmark {
+    let benchmark = EventSourcingBenchmark {
         flags,
         sdks: SdkGenerators::build(&workspace().join("sdk"), &flags.python, &clients).await?,
         baseline_sdks: match &flags.baseline_sdks {
@@ -96,20 +96,20 @@ pub(crate) async fn run(flags: &CommandBenchArgs) -> Result<()> {
     rounds::run(&benchmark, &cases, &flags.common).await.map(drop)
 }
 
-impl CommandBenchArgs {
-    fn cases(&self) -> Vec<CommandBenchCase> {
+impl EventSourcingBenchArgs {
+    fn cases(&self) -> Vec<EventSourcingBenchCase> {
         [SubjectScale::Normal, SubjectScale::Tenfold]
             .into_iter()
             .flat_map(|scale| {
                 self.systems
                     .iter()
-                    .map(move |&system| CommandBenchCase { system, scale })
+                    .map(move |&system| EventSourcingBenchCase { system, scale })
             })
             .filter(|&case| !self.rows_of(case).is_empty())
             .collect()
     }
 
-    fn rows_of(&self, case: CommandBenchCase) -> Vec<CommandBenchRow> {
+    fn rows_of(&self, case: EventSourcingBenchCase) -> Vec<CommandBenchRow> {
         let all = CommandBenchRow::value_variants().iter().copied();
         all.filter(|row| self.rows.is_empty() || self.rows.contains(row))
             .filter(|row| row.scale() == case.scale)
@@ -118,7 +118,7 @@ impl CommandBenchArgs {
             .collect()
     }
 
-    fn subjects_of(&self, case: CommandBenchCase) -> u32 {
+    fn subjects_of(&self, case: EventSourcingBenchCase) -> u32 {
         match case.scale {
             SubjectScale::Normal => self.subjects,
             SubjectScale::Tenfold => 10 * self.subjects,
@@ -127,7 +127,7 @@ impl CommandBenchArgs {
 
     fn generator_flags(
         &self,
-        case: CommandBenchCase,
+        case: EventSourcingBenchCase,
         client: GeneratorClient,
         callers: u16,
     ) -> Vec<OsString> {
@@ -141,16 +141,16 @@ impl CommandBenchArgs {
     }
 }
 
-struct CommandBenchmark<'a> {
-    flags: &'a CommandBenchArgs,
+struct EventSourcingBenchmark<'a> {
+    flags: &'a EventSourcingBenchArgs,
     sdks: SdkGenerators,
     baseline_sdks: Option<SdkGenerators>,
 }
 
-impl Benchmark for CommandBenchmark<'_> {
-    type Case = CommandBenchCase;
+impl Benchmark for EventSourcingBenchmark<'_> {
+    type Case = EventSourcingBenchCase;
 
-    fn name(&self, case: CommandBenchCase) -> String {
+    fn name(&self, case: EventSourcingBenchCase) -> String {
         format!(
             "{}, {} subjects",
             value_name(&case.system),
@@ -158,35 +158,35 @@ impl Benchmark for CommandBenchmark<'_> {
         )
     }
 
-    fn is_peer(&self, case: CommandBenchCase) -> bool {
+    fn is_peer(&self, case: EventSourcingBenchCase) -> bool {
         case.system != ComparedSystem::Raftlog
     }
 
-    fn comparisons(&self) -> Vec<(CommandBenchCase, CommandBenchCase)> {
+    fn comparisons(&self) -> Vec<(EventSourcingBenchCase, EventSourcingBenchCase)> {
         let system = ComparedSystem::Raftlog;
         let peers = self.flags.cases().into_iter().filter(|&case| self.is_peer(case));
         peers
-            .map(|peer| (CommandBenchCase { system, ..peer }, peer))
+            .map(|peer| (EventSourcingBenchCase { system, ..peer }, peer))
             .collect()
     }
 
-    async fn measure(&self, case: CommandBenchCase, programs: &Path) -> Result<BenchSample> {
+    async fn measure(&self, case: EventSourcingBenchCase, programs: &Path) -> Result<BenchSample> {
         self.measure_rows(case, programs, &self.sdks).await
     }
 
-    async fn measure_baseline(&self, case: CommandBenchCase, programs: &Path) -> Result<BenchSample> {
+    async fn measure_baseline(&self, case: EventSourcingBenchCase, programs: &Path) -> Result<BenchSample> {
         self.measure_rows(case, programs, self.baseline_sdks()).await
     }
 }
 
-impl CommandBenchmark<'_> {
+impl EventSourcingBenchmark<'_> {
     fn baseline_sdks(&self) -> &SdkGenerators {
         self.baseline_sdks.as_ref().unwrap_or(&self.sdks)
     }
 
     async fn measure_rows(
         &self,
-        case: CommandBenchCase,
+        case: EventSourcingBenchCase,
         programs: &Path,
         sdks: &SdkGenerators,
     ) -> Result<BenchSample> {

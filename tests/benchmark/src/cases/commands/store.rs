@@ -10,7 +10,7 @@ use crate::{
     cluster::{BenchCluster, ExtraServerFlags},
     files,
     flags::CommonBenchFlags,
-    go::GeneratorReport,
+    go::LoadGeneratorReport,
     peers::{self, JetStreamFsyncPolicy},
     postgres,
     server::{BenchServers, flag},
@@ -65,13 +65,17 @@ impl RunningEventStore {
     }
 
     /// The generator gets the address of our leader, and finds that of a peer itself.
-    pub(super) async fn run(&mut self, mut generator: Command, workload: &str) -> Result<GeneratorReport> {
+    pub(super) async fn run(
+        &mut self,
+        mut generator: Command,
+        workload: &str,
+    ) -> Result<LoadGeneratorReport> {
         let members = match self {
             Self::Own(cluster) => vec![cluster.leader().await?],
             Self::Peer(servers) => servers.members().collect(),
         };
         generator.arg(flag("workload", workload));
-        GeneratorReport::collect(generator, self.servers(), &members).await
+        LoadGeneratorReport::collect(generator, self.servers(), &members).await
     }
 
     /// Runs a workload, and waits until the work that it causes in the background has ended.

@@ -40,21 +40,21 @@ struct HandlerCallStats {
 }
 
 #[derive(Debug, Clone, Default)]
-struct SharedCallStats(Arc<Mutex<HandlerCallStats>>);
+struct SharedHandlerCallStats(Arc<Mutex<HandlerCallStats>>);
 
 /// A call of a handler. It ends when it is dropped, also by a cancellation.
 struct HandlerCallGuard {
-    calls: SharedCallStats,
+    calls: SharedHandlerCallStats,
     subject: String,
 }
 
 /// A worker with a connection of its own. It is aborted when it is dropped.
-struct RunningWorker {
+struct BenchConsumerWorker {
     stop: oneshot::Sender<()>,
     task: JoinSet<Result<(), Error>>,
 }
 
-impl SharedCallStats {
+impl SharedHandlerCallStats {
     fn lock(&self) -> MutexGuard<'_, HandlerCallStats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -95,8 +95,8 @@ impl Drop for HandlerCallGuard {
     }
 }
 
-impl RunningWorker {
-    fn start(client: Client, calls: SharedCallStats, handler_time: Duration) -> Self {
+impl BenchConsumerWorker {
+    fn start(client: Client, calls: SharedHandlerCallStats, handler_time: Duration) -> Self {
         let handler = move |Delivery { operation, .. }| {
             let call = calls.begin(operation.index, operation.subject);
             async move {
@@ -130,7 +130,7 @@ pub(super) async fn measure(
     handler_time: Duration,
     payload: usize,
 ) -> Result<BenchSample> {
-    let calls = SharedCallStats::default();
+    let calls = SharedHandlerCallStats::default();
     let writer = cluster.client()?;
     tokio::select! {
         failed = write(&writer, payload) => failed?,
@@ -162,10 +162,10 @@ async fn write(client: &Client, payload: usize) -> Result<()> {
 
 async fn restart_all(
     cluster: &mut BenchCluster,
-    calls: &SharedCallStats,
+    calls: &SharedHandlerCallStats,
     handler_time: Duration,
 ) -> Result<()> {
-    let start = |client| RunningWorker::start(client, calls.clone(), handler_time);
+    let start = |client| BenchConsumerWorker::start(client, calls.clone(), handler_time);
     let mut old_workers = Vec::new();
     for _ in 0..WORKERS {
         old_workers.push(start(cluster.client()?));

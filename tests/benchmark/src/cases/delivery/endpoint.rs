@@ -18,7 +18,7 @@ use crate::server::TIMEOUT;
 
 /// How the endpoint responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct EndpointBehaviour {
+pub(super) struct MockHttpEndpointBehaviour {
     pub(super) latency: Duration,
     /// The subject for which the endpoint returns 500.
     pub(super) failing: Option<&'static str>,
@@ -32,15 +32,15 @@ pub(super) struct CountingHttpEndpoint {
 }
 
 struct CountingEndpointState {
-    behaviour: EndpointBehaviour,
+    behaviour: MockHttpEndpointBehaviour,
     is_open: watch::Sender<bool>,
-    received: watch::Sender<ReceivedOperations>,
+    received: watch::Sender<HttpDeliveryTally>,
     /// While the endpoint is down: the number of requests that got 503.
     rejected: watch::Sender<Option<u64>>,
 }
 
 #[derive(Default)]
-struct ReceivedOperations {
+struct HttpDeliveryTally {
     /// The number of operations, without repeats and without those that came after a later one of their subject.
     operations: u64,
     /// The last index of each subject.
@@ -54,7 +54,7 @@ struct DeliveredCloudEvent<'a> {
 }
 
 impl CountingHttpEndpoint {
-    pub(super) async fn start(behaviour: EndpointBehaviour) -> Result<Self> {
+    pub(super) async fn start(behaviour: MockHttpEndpointBehaviour) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let url = format!("http://{}/", listener.local_addr()?);
         let shared = Arc::new(CountingEndpointState {
@@ -126,7 +126,7 @@ async fn receive(
     if shared.rejected.send_if_modified(count) {
         return StatusCode::SERVICE_UNAVAILABLE;
     }
-    let EndpointBehaviour { latency, failing } = shared.behaviour;
+    let MockHttpEndpointBehaviour { latency, failing } = shared.behaviour;
     let due = tokio::time::Instant::now() + latency;
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let events = match (header("ce-subject"), header("ce-raftlogindex")) {

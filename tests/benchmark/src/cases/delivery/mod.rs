@@ -19,7 +19,7 @@ use crate::{
     server::{BenchServers, flag},
     statistics::to_f64,
 };
-use endpoint::{CountingHttpEndpoint, EndpointBehaviour};
+use endpoint::{CountingHttpEndpoint, MockHttpEndpointBehaviour};
 
 const SUBJECTS: u64 = 1_000;
 /// The latency of an endpoint that does real work.
@@ -95,7 +95,7 @@ impl Benchmark for DeliveryBenchArgs {
             };
             return load.once(&mut servers).await;
         }
-        let behaviour = EndpointBehaviour {
+        let behaviour = MockHttpEndpointBehaviour {
             latency: if case == DeliveryBenchCase::Trivial {
                 Duration::ZERO
             } else {

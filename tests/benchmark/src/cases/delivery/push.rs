@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum, value_parser};
 
 use super::{
     LATENCY, SUBJECTS,
-    endpoint::{CountingHttpEndpoint, EndpointBehaviour},
+    endpoint::{CountingHttpEndpoint, MockHttpEndpointBehaviour},
 };
 use crate::{
     cluster::{BenchCluster, ExtraServerFlags},
@@ -25,11 +25,11 @@ const DELIVER: &str = "deliver";
 const BACKOFF_LONGEST: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
-pub(crate) struct PushBenchArgs {
+pub(crate) struct PushDeliveryBenchArgs {
     /// What to measure
     #[arg(long, value_name = "CASE,...", value_delimiter = ',', value_enum)]
     #[arg(default_value = "executor,deliver,one-copy,two-copies,outage,backlog")]
-    cases: Vec<PushBenchCase>,
+    cases: Vec<PushDeliveryBenchCase>,
     /// Number of operations whose delivery is timed
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = value_parser!(u64).range(SUBJECTS..))]
     operations: u64,
@@ -49,7 +49,7 @@ pub(crate) struct PushBenchArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum PushBenchCase {
+pub(crate) enum PushDeliveryBenchCase {
     /// The executor http of the leader with --parallel 64 and 1,000 subjects
     Executor,
     /// raftctl deliver with the same flags
@@ -64,39 +64,41 @@ pub(crate) enum PushBenchCase {
     Backlog,
 }
 
-pub(crate) async fn run(flags: &PushBenchArgs) -> Result<()> {
+pub(crate) async fn run(flags: &PushDeliveryBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for PushBenchArgs {
-    type Case = PushBenchCase;
+impl Benchmark for PushDeliveryBenchArgs {
+    type Case = PushDeliveryBenchCase;
 
     const TOOLS: &[&str] = &["raftctl"];
 
-    fn name(&self, case: PushBenchCase) -> String {
+    fn name(&self, case: PushDeliveryBenchCase) -> String {
         value_name(&case)
     }
 
-    fn comparisons(&self) -> Vec<(PushBenchCase, PushBenchCase)> {
+    fn comparisons(&self) -> Vec<(PushDeliveryBenchCase, PushDeliveryBenchCase)> {
         vec![
-            (PushBenchCase::Deliver, PushBenchCase::Executor),
-            (PushBenchCase::TwoCopies, PushBenchCase::OneCopy),
+            (PushDeliveryBenchCase::Deliver, PushDeliveryBenchCase::Executor),
+            (PushDeliveryBenchCase::TwoCopies, PushDeliveryBenchCase::OneCopy),
         ]
     }
 
-    async fn measure(&self, case: PushBenchCase, programs: &Path) -> Result<BenchSample> {
+    async fn measure(&self, case: PushDeliveryBenchCase, programs: &Path) -> Result<BenchSample> {
         let (copies, parallel) = match case {
-            PushBenchCase::Executor => (0, 64),
-            PushBenchCase::Deliver | PushBenchCase::Outage | PushBenchCase::Backlog => (1, 64),
-            PushBenchCase::OneCopy => (1, 16),
-            PushBenchCase::TwoCopies => (2, 16),
+            PushDeliveryBenchCase::Executor => (0, 64),
+            PushDeliveryBenchCase::Deliver
+            | PushDeliveryBenchCase::Outage
+            | PushDeliveryBenchCase::Backlog => (1, 64),
+            PushDeliveryBenchCase::OneCopy => (1, 16),
+            PushDeliveryBenchCase::TwoCopies => (2, 16),
         };
         let (subjects, backlog) = match case {
-            PushBenchCase::Outage => (self.waiting, self.waiting),
-            PushBenchCase::Backlog => (SUBJECTS, self.backlog),
+            PushDeliveryBenchCase::Outage => (self.waiting, self.waiting),
+            PushDeliveryBenchCase::Backlog => (SUBJECTS, self.backlog),
             _ => (SUBJECTS, 0),
         };
-        let behaviour = EndpointBehaviour {
+        let behaviour = MockHttpEndpointBehaviour {
             latency: LATENCY,
             failing: None,
         };
@@ -108,7 +110,7 @@ impl Benchmark for PushBenchArgs {
             flag("attempt-timeout", "1h"),
             flag("retry-backoff", format_args!("100ms..{BACKOFF_LONGEST:?}")),
         ];
-        let executor = if case == PushBenchCase::Executor {
+        let executor = if case == PushDeliveryBenchCase::Executor {
             [
                 vec![flag("executor", "http"), flag("execute-on", "leader")],
                 delivery.clone(),
@@ -130,7 +132,7 @@ impl Benchmark for PushBenchArgs {
         if copies > 0 {
             start_instances(&mut cluster, programs, copies, parallel, &delivery).await?;
         }
-        if case == PushBenchCase::Outage {
+        if case == PushDeliveryBenchCase::Outage {
             return self.outage(&endpoint).await;
         }
         let time = endpoint.time_for(self.operations).await?;
@@ -145,7 +147,7 @@ impl Benchmark for PushBenchArgs {
     }
 }
 
-impl PushBenchArgs {
+impl PushDeliveryBenchArgs {
     /// The second half of the operations has the full rate. So the first half takes longer by the time that is lost until then.
     async fn outage(&self, endpoint: &CountingHttpEndpoint) -> Result<BenchSample> {
         let requests = endpoint.be_down_for(self.outage).await?;

@@ -71,11 +71,11 @@ struct ErasureBenchFixture {
     cluster: BenchCluster,
     client: Client,
     day_events: u64,
-    days: Vec<HistoryDay>,
+    days: Vec<ErasureBenchDayRange>,
 }
 
 #[derive(Clone)]
-struct HistoryDay {
+struct ErasureBenchDayRange {
     indexes: RangeInclusive<u64>,
     end_micros: u64,
     /// The payload of its orders.
@@ -215,7 +215,7 @@ impl ErasureBenchFixture {
             self.cluster.fill_with(self.day_events, EVENT_BYTES, new).await?;
             let last = first + self.day_events - 1;
             self.cluster.wait_until_executed(last).await?;
-            self.days.push(HistoryDay {
+            self.days.push(ErasureBenchDayRange {
                 indexes: first..=last,
                 end_micros: u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,
                 order_bytes: order_bytes.get(),

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::history::OperationInLog;
+use processes::history::ObservedReplicatorOperation;
 use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::s3::TestS3Server;
 use processes::seed;
@@ -115,7 +115,7 @@ impl S3RestoreFixture {
     }
 
     /// Returns the log, in which operation N is `put key-N N`.
-    async fn archive_with_faults(&mut self, random: &mut ChaCha8Rng) -> Vec<OperationInLog> {
+    async fn archive_with_faults(&mut self, random: &mut ChaCha8Rng) -> Vec<ObservedReplicatorOperation> {
         let Self { cluster, s3, .. } = self;
         let session = cluster
             .client(long_timeout_options())
@@ -129,7 +129,7 @@ impl S3RestoreFixture {
                 let data = format!("put key-{number} {number}");
                 let committed = session.submit(data.clone()).await.expect("it is committed");
                 assert_eq!(committed.index, number);
-                log.push(OperationInLog {
+                log.push(ObservedReplicatorOperation {
                     index: committed.index,
                     term: committed.term,
                     data: data.into(),
@@ -212,7 +212,7 @@ impl S3RestoreFixture {
     }
 
     /// Restores node 1 with these operations, and submits another.
-    async fn restore(&mut self, log: &[OperationInLog]) {
+    async fn restore(&mut self, log: &[ObservedReplicatorOperation]) {
         self.lose_all_data().await;
         let target = log.len() as u64;
         let at = target.to_string();

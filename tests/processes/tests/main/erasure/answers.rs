@@ -106,7 +106,7 @@ async fn no_rpc_and_no_route_returns_erased_data() {
     // Tails and feeds exist only while several clients follow the log.
     let mut followers = Vec::new();
     for at in cluster.addresses().repeat(2) {
-        let mut follower = LogSubscriber::open(at, first).await;
+        let mut follower = ErasureTestWatchClient::open(at, first).await;
         follower.read_through(first).await;
         followers.push(follower);
     }
@@ -176,7 +176,7 @@ async fn all_responses(
     for node in cluster.numbers() {
         let own = cluster.status(node).await.unwrap();
         let peer = cluster.status(cluster.others(&[node])[0]).await.unwrap();
-        let caller = ErasureProbeClient {
+        let caller = ErasureVerificationClient {
             node: cluster.address(node),
             replicator: cluster.replicator_address(node),
             header: v1::Header {
@@ -204,13 +204,13 @@ async fn all_responses(
 }
 
 /// A client that follows the log in each way that has a cache.
-struct LogSubscriber {
+struct ErasureTestWatchClient {
     watch: Streaming<v1::WatchResponse>,
     /// The filter of the second hides the erasure from it.
     events: [StreamingHttpResponse; 2],
 }
 
-impl LogSubscriber {
+impl ErasureTestWatchClient {
     async fn open(at: ServiceAddress, from_index: u64) -> Self {
         let request = v1::WatchRequest {
             from_index,
@@ -284,7 +284,7 @@ async fn rpc_or_rejection(at: ServiceAddress, name: &str, request: impl Message)
 }
 
 /// A client at the ports of one member.
-struct ErasureProbeClient {
+struct ErasureVerificationClient {
     node: ServiceAddress,
     replicator: ServiceAddress,
     /// The header of a call from the other member.
@@ -294,7 +294,7 @@ struct ErasureProbeClient {
     erasure: Option<u64>,
 }
 
-impl ErasureProbeClient {
+impl ErasureVerificationClient {
     async fn call(&self, name: &str) -> String {
         let query = v1::QueryRequest {
             query: self.index.to_string().into(),
@@ -399,7 +399,7 @@ impl ErasureProbeClient {
         let mut texts = Vec::new();
         for from in [self.index - 2, self.index] {
             texts.extend(
-                LogSubscriber::open(self.node, from)
+                ErasureTestWatchClient::open(self.node, from)
                     .await
                     .read_through(self.index)
                     .await,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use processes::address::ServiceAddress;
 use processes::api;
-use processes::cluster::{NamespaceHost, TestCluster};
+use processes::cluster::{LinuxNamespaceHost, TestCluster};
 use processes::permit::TestClusterPermit;
 use processes::wait::eventually;
 use raftlog_net::listener::raise_descriptor_limit;
@@ -131,7 +131,7 @@ async fn idle_connections_give_their_slots_to_new_clients() {
     const SLOTS: u64 = 28;
     let prlimit = requirements::binary("prlimit");
     let mut options = stable(1);
-    let host = NamespaceHost {
+    let host = LinuxNamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: vec![prlimit.display().to_string(), "--nofile=128:128".to_owned()],

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{
-    MockWebhookEndpoint, RecordedWebhookRequest, append_rounds, deliver, status, stop, wait_for_status,
-    wait_until_declared,
+    MockHttpDeliveryEndpoint, RecordedHttpDeliveryRequest, append_rounds, deliver, status, stop,
+    wait_for_status, wait_until_declared,
 };
 use crate::consumers::ConsumerHttpClient;
 use crate::delivery::append;
@@ -39,7 +39,7 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &TestCluster) 
         "YW5uOnB3MQ",
     ];
     let was_busy = Arc::new(AtomicBool::new(false));
-    let endpoint = MockWebhookEndpoint::start(move |request: RecordedWebhookRequest| {
+    let endpoint = MockHttpDeliveryEndpoint::start(move |request: RecordedHttpDeliveryRequest| {
         let echo = format!(
             "no customer; {} pw1 YW5uOnB3MQ== {} {} {SIGNING}",
             request.uri,
@@ -136,8 +136,8 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &TestCluster) 
 
 async fn single_operations_decide_after_a_rejected_batch(cluster: &TestCluster) {
     let events =
-        |request: &RecordedWebhookRequest| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap();
-    let endpoint = MockWebhookEndpoint::start(move |request| async move {
+        |request: &RecordedHttpDeliveryRequest| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap();
+    let endpoint = MockHttpDeliveryEndpoint::start(move |request| async move {
         let is_bad = events(&request).iter().any(|event| event["type"] == "bad");
         status(if is_bad { 400 } else { 200 })
     })
@@ -173,7 +173,7 @@ async fn single_operations_decide_after_a_rejected_batch(cluster: &TestCluster) 
 /// The endpoint does not respond until it has more requests than one instance may make.
 async fn two_copies_share_the_work(cluster: &TestCluster) {
     let arrived = watch::Sender::new(0);
-    let endpoint = MockWebhookEndpoint::start(move |_| {
+    let endpoint = MockHttpDeliveryEndpoint::start(move |_| {
         let mut count = arrived.subscribe();
         arrived.send_modify(|count| *count += 1);
         async move {
@@ -226,7 +226,7 @@ async fn a_cloud_event_comes_out_as_it_went_in(cluster: &TestCluster) {
         .await
         .json(200);
 
-    let endpoint = MockWebhookEndpoint::start(|_| std::future::ready(status(200))).await;
+    let endpoint = MockHttpDeliveryEndpoint::start(|_| std::future::ready(status(200))).await;
     let flags = format!(
         "d --prefix d/ --start first --http-url http://{}",
         endpoint.address

@@ -5,13 +5,15 @@ use std::future::ready;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use serde_json::{Value, json};
 
-use super::{MockWebhookEndpoint, RecordedWebhookRequest, deliver, status, stop, wait_until_declared};
+use super::{
+    MockHttpDeliveryEndpoint, RecordedHttpDeliveryRequest, deliver, status, stop, wait_until_declared,
+};
 use crate::consumers::ConsumerHttpClient;
 use crate::http_api::client::TestHttpClient;
 
 /// Delivers the whole log with a new consumer, and returns the requests.
-async fn delivered(cluster: &TestCluster, name: &str, flags: &str) -> Vec<RecordedWebhookRequest> {
-    let endpoint = MockWebhookEndpoint::start(|_| ready(status(200))).await;
+async fn delivered(cluster: &TestCluster, name: &str, flags: &str) -> Vec<RecordedHttpDeliveryRequest> {
+    let endpoint = MockHttpDeliveryEndpoint::start(|_| ready(status(200))).await;
     let line = format!(
         "{name} --start first --http-url http://{} {flags}",
         endpoint.address
@@ -70,7 +72,7 @@ async fn cloud_events_keep_their_extensions_and_their_lack_of_data() {
 
     let batches = delivered(&cluster, "batch", "--batch 9").await;
     let parse =
-        |request: &RecordedWebhookRequest| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap();
+        |request: &RecordedHttpDeliveryRequest| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap();
     let events: Vec<Value> = batches.iter().flat_map(parse).collect();
     let data: Vec<_> = events.iter().map(|it| &it["data_base64"]).collect();
     assert_eq!(data, ["Nw==", "", "bnVsbA==", "bnVsbA=="]);
@@ -93,7 +95,7 @@ async fn content_type_is_kept_on_request_and_415_says_how_to_set_it() {
             .await
             .json(200);
     }
-    let endpoint = MockWebhookEndpoint::start(|request| match request.header("content-type") {
+    let endpoint = MockHttpDeliveryEndpoint::start(|request| match request.header("content-type") {
         JSON => ready(status(200)),
         _ => ready(status(415)),
     })

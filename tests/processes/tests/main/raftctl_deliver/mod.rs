@@ -24,14 +24,14 @@ use tokio::task::JoinSet;
 use crate::delivery::append;
 
 #[derive(Clone, Debug)]
-struct RecordedWebhookRequest {
+struct RecordedHttpDeliveryRequest {
     at: Instant,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl RecordedWebhookRequest {
+impl RecordedHttpDeliveryRequest {
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
@@ -49,14 +49,16 @@ fn status(code: u16) -> MockWebhookResponse {
 }
 
 /// An HTTP server that records its requests. It ends when it is dropped.
-struct MockWebhookEndpoint {
+struct MockHttpDeliveryEndpoint {
     address: String,
-    requests: Arc<Mutex<Vec<(RecordedWebhookRequest, u16)>>>,
+    requests: Arc<Mutex<Vec<(RecordedHttpDeliveryRequest, u16)>>>,
     _server: JoinSet<std::io::Result<()>>,
 }
 
-impl MockWebhookEndpoint {
-    async fn start<F>(response: impl Fn(RecordedWebhookRequest) -> F + Clone + Send + Sync + 'static) -> Self
+impl MockHttpDeliveryEndpoint {
+    async fn start<F>(
+        response: impl Fn(RecordedHttpDeliveryRequest) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
     where
         F: Future<Output = MockWebhookResponse> + Send,
     {
@@ -64,7 +66,7 @@ impl MockWebhookEndpoint {
         let recorded = Arc::clone(&requests);
         let handler = move |uri, headers, body| async move {
             let at = Instant::now();
-            let request = RecordedWebhookRequest {
+            let request = RecordedHttpDeliveryRequest {
                 at,
                 uri,
                 headers,
@@ -90,7 +92,7 @@ impl MockWebhookEndpoint {
     }
 
     /// The requests that got this status, in the order of the responses.
-    fn requests_with_status(&self, code: u16) -> Vec<RecordedWebhookRequest> {
+    fn requests_with_status(&self, code: u16) -> Vec<RecordedHttpDeliveryRequest> {
         let requests = self.requests.lock().unwrap();
         let chosen = requests.iter().filter(|(_, own)| *own == code);
         chosen.map(|(request, _)| request.clone()).collect()

@@ -13,7 +13,8 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::{
-    MockWebhookEndpoint, RecordedWebhookRequest, append_rounds, deliver, status, stop, wait_for_status,
+    MockHttpDeliveryEndpoint, RecordedHttpDeliveryRequest, append_rounds, deliver, status, stop,
+    wait_for_status,
 };
 use crate::consumers::ConsumerHttpClient;
 use crate::delivery::append;
@@ -23,7 +24,7 @@ use crate::delivery::append;
 async fn an_endpoint_that_is_down_gets_only_probes_and_no_outage_loses_anything() {
     let is_up = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_up);
-    let endpoint = MockWebhookEndpoint::start(move |_| {
+    let endpoint = MockHttpDeliveryEndpoint::start(move |_| {
         std::future::ready(status(if seen.load(Relaxed) { 200 } else { 503 }))
     })
     .await;
@@ -105,7 +106,7 @@ async fn an_outage_is_told_from_bad_operations() {
 }
 
 /// The flags for the consumer of the prefix `NAME/`, with its status at this port.
-fn flags(name: &str, endpoint: &MockWebhookEndpoint, port: u16) -> String {
+fn flags(name: &str, endpoint: &MockHttpDeliveryEndpoint, port: u16) -> String {
     format!(
         "{name} --prefix {name}/ --start first --http-url http://{} --http-listen 127.0.0.1:{port}",
         endpoint.address
@@ -115,7 +116,7 @@ fn flags(name: &str, endpoint: &MockWebhookEndpoint, port: u16) -> String {
 async fn status_500_for_everything_is_an_outage_that_explain_names(cluster: &TestCluster) {
     let is_up = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_up);
-    let endpoint = MockWebhookEndpoint::start(move |_| {
+    let endpoint = MockHttpDeliveryEndpoint::start(move |_| {
         std::future::ready(status(if seen.load(Relaxed) { 200 } else { 500 }))
     })
     .await;
@@ -143,7 +144,7 @@ async fn status_500_for_everything_is_an_outage_that_explain_names(cluster: &Tes
 }
 
 async fn operations_that_always_get_500_are_parked_in_the_end(cluster: &TestCluster) {
-    let endpoint = MockWebhookEndpoint::start(|request: RecordedWebhookRequest| {
+    let endpoint = MockHttpDeliveryEndpoint::start(|request: RecordedHttpDeliveryRequest| {
         let is_good = request.header("ce-subject") == "b/good";
         std::future::ready(status(if is_good { 200 } else { 500 }))
     })
@@ -160,7 +161,7 @@ async fn operations_that_always_get_500_are_parked_in_the_end(cluster: &TestClus
 }
 
 async fn status_410_parks_unless_it_is_named_as_down(cluster: &TestCluster) {
-    let endpoint = MockWebhookEndpoint::start(|_| std::future::ready(status(410))).await;
+    let endpoint = MockHttpDeliveryEndpoint::start(|_| std::future::ready(status(410))).await;
     let port = cluster.spare_port(0);
     for (name, more, expected) in [
         ("c", "", json!({"/endpoint": "failing", "/figures/parked": 12})),
@@ -182,7 +183,7 @@ async fn a_late_success_does_not_end_a_pause(cluster: &TestCluster) {
     let may_response = watch::Sender::new(false);
     let mut arrival = has_arrived.subscribe();
     let permission = may_response.subscribe();
-    let endpoint = MockWebhookEndpoint::start(move |request: RecordedWebhookRequest| {
+    let endpoint = MockHttpDeliveryEndpoint::start(move |request: RecordedHttpDeliveryRequest| {
         let mut permission = permission.clone();
         has_arrived.send_replace(true);
         async move {

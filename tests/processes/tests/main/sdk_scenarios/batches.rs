@@ -3,9 +3,9 @@
 use processes::wait::WAIT_TIMEOUT;
 use serde_json::{Value, json};
 
-use super::workers::WorkerScenarioFixture;
+use super::workers::SdkConsumerWorkerFixture;
 
-pub(super) async fn run_scenarios(stage: &WorkerScenarioFixture) {
+pub(super) async fn run_scenarios(stage: &SdkConsumerWorkerFixture) {
     stage.append("batches", "b").await;
     let progress = take(stage, &Value::Null, 0).await;
     assert_eq!(progress["batches"], json!([[]]));
@@ -24,7 +24,7 @@ pub(super) async fn run_scenarios(stage: &WorkerScenarioFixture) {
     }
 }
 
-async fn take(stage: &WorkerScenarioFixture, token: &Value, count: usize) -> Value {
+async fn take(stage: &SdkConsumerWorkerFixture, token: &Value, count: usize) -> Value {
     let call = json!({"call": "batches", "subjects": ["batches/a"], "resume_token": token, "count": count});
     let response = stage.driver.call(call, WAIT_TIMEOUT).await;
     assert!(response["error"].is_null(), "{response}");

@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::drivers::BuiltSdkDriver;
+use processes::drivers::BuiltSdkTestDriver;
 use processes::wait::{WAIT_TIMEOUT, holds_for};
 use raftlog_client::consumer::{QueueState, Start};
 use raftlog_proto::reason;
 use serde_json::json;
 
 use super::assert_has;
-use super::workers::{LONG_LEASE, SHORT_LEASE, WorkerScenarioFixture, assert_warned, consume};
+use super::workers::{LONG_LEASE, SHORT_LEASE, SdkConsumerWorkerFixture, assert_warned, consume};
 
-pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
+pub(super) async fn run_scenarios(built: BuiltSdkTestDriver) {
     run_with_node_flags(built, &[]).await;
 }
 
-pub(super) async fn run_with_node_flags(built: BuiltSdkDriver, flags: &[&str]) {
+pub(super) async fn run_with_node_flags(built: BuiltSdkTestDriver, flags: &[&str]) {
     // An election that no scenario asks for would lose all leases.
     let options = TestClusterConfig::with_timings("2s..3s", "200ms").of(3);
     let mut cluster = TestCluster::start(options.with_node_flags(flags)).await;
-    let stage = WorkerScenarioFixture::new(built, &cluster);
+    let stage = SdkConsumerWorkerFixture::new(built, &cluster);
     competing_workers(&stage).await;
     failures(&stage).await;
     stop_releases(&stage).await;
@@ -29,7 +29,7 @@ pub(super) async fn run_with_node_flags(built: BuiltSdkDriver, flags: &[&str]) {
     outages(&stage, &mut cluster).await;
 }
 
-async fn competing_workers(stage: &WorkerScenarioFixture) {
+async fn competing_workers(stage: &SdkConsumerWorkerFixture) {
     let (first, time) = stage.append("order", &"abcdef".repeat(8)).await;
     let workers = ["one", "two"].map(|worker| (worker, stage.start("order", worker, 2, LONG_LEASE)));
     let mut running = Vec::new();
@@ -79,7 +79,7 @@ async fn competing_workers(stage: &WorkerScenarioFixture) {
     }
 }
 
-async fn failures(stage: &WorkerScenarioFixture) {
+async fn failures(stage: &SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("failing", "aaa").await;
     let running = stage.start("failing", "failing", 2, LONG_LEASE);
     stage.finish(&stage.expect(first, 1).await, "ack").await;
@@ -116,7 +116,7 @@ async fn failures(stage: &WorkerScenarioFixture) {
     assert_warned(&stage.stop("failing", running).await, "fail at once");
 }
 
-async fn stop_releases(stage: &WorkerScenarioFixture) {
+async fn stop_releases(stage: &SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("stop", "aaa").await;
     // The second slot has a pull that waits, and gets the queue that is released.
     let running = stage.start("stop", "stop", 2, LONG_LEASE);
@@ -133,7 +133,7 @@ async fn stop_releases(stage: &WorkerScenarioFixture) {
     assert_eq!(stage.pending("stop").await, 2);
 }
 
-async fn slow_and_lost_leases(stage: &WorkerScenarioFixture) {
+async fn slow_and_lost_leases(stage: &SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("slow", "aa").await;
     let running = stage.start("slow", "slow", 1, SHORT_LEASE);
     stage.finish(&stage.expect(first, 1).await, "ack").await;
@@ -155,7 +155,7 @@ async fn slow_and_lost_leases(stage: &WorkerScenarioFixture) {
     stage.stop("slow", running).await;
 }
 
-async fn planned_handover(stage: &WorkerScenarioFixture, cluster: &TestCluster) {
+async fn planned_handover(stage: &SdkConsumerWorkerFixture, cluster: &TestCluster) {
     let (first, _) = stage.append("handover", "a").await;
     let running = stage.start("handover", "handover", 2, LONG_LEASE);
     let before = stage.expect(first, 1).await;
@@ -169,7 +169,7 @@ async fn planned_handover(stage: &WorkerScenarioFixture, cluster: &TestCluster) 
     stage.stop("handover", running).await;
 }
 
-async fn outages(stage: &WorkerScenarioFixture, cluster: &mut TestCluster) {
+async fn outages(stage: &SdkConsumerWorkerFixture, cluster: &mut TestCluster) {
     let (first, _) = stage.append("failover", "a").await;
     let running = stage.start("failover", "failover", 2, LONG_LEASE);
     let before = stage.expect(first, 1).await;

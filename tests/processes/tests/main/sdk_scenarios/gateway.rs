@@ -39,7 +39,7 @@ struct MockGatewayState {
 }
 
 #[derive(Debug)]
-struct SharedGatewayState {
+struct SharedMockGatewayState {
     state: watch::Sender<MockGatewayState>,
     downloaded: AtomicUsize,
     denied_pulls: AtomicUsize,
@@ -48,13 +48,13 @@ struct SharedGatewayState {
 /// A running gateway, which stops when it is dropped.
 pub(super) struct MockGateway {
     pub(super) address: String,
-    shared: Arc<SharedGatewayState>,
+    shared: Arc<SharedMockGatewayState>,
     _servers: JoinSet<()>,
 }
 
 impl MockGateway {
     pub(super) async fn start(node: SocketAddr) -> Self {
-        let shared = Arc::new(SharedGatewayState {
+        let shared = Arc::new(SharedMockGatewayState {
             state: watch::Sender::new(MockGatewayState::default()),
             downloaded: AtomicUsize::new(0),
             denied_pulls: AtomicUsize::new(0),
@@ -109,7 +109,7 @@ async fn accept(
     listener: TcpListener,
     node: SocketAddr,
     denials: SocketAddr,
-    shared: Arc<SharedGatewayState>,
+    shared: Arc<SharedMockGatewayState>,
 ) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
@@ -130,7 +130,7 @@ async fn relay(
     near: TcpStream,
     far: SocketAddr,
     number: u64,
-    shared: Arc<SharedGatewayState>,
+    shared: Arc<SharedMockGatewayState>,
 ) -> io::Result<()> {
     let far = TcpStream::connect(far).await?;
     near.set_nodelay(true)?;
@@ -148,7 +148,7 @@ async fn download(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     number: u64,
-    shared: &SharedGatewayState,
+    shared: &SharedMockGatewayState,
 ) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     loop {
@@ -165,7 +165,7 @@ async fn download(
     }
 }
 
-impl SharedGatewayState {
+impl SharedMockGatewayState {
     async fn until(&self, condition: impl FnMut(&MockGatewayState) -> bool) -> MockGatewayState {
         let mut changes = self.state.subscribe();
         *changes.wait_for(condition).await.unwrap()
@@ -183,7 +183,7 @@ impl SharedGatewayState {
     }
 }
 
-async fn deny(listener: TcpListener, shared: Arc<SharedGatewayState>) {
+async fn deny(listener: TcpListener, shared: Arc<SharedMockGatewayState>) {
     let handler = move |uri: Uri| std::future::ready(shared.denial(&uri));
     let routes = Routes::from(axum::Router::new().fallback(handler));
     let server = Server::builder().accept_http1(true).add_routes(routes);

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::drivers::BuiltSdkDriver;
+use processes::drivers::BuiltSdkTestDriver;
 use processes::released::ReleasedBinaries;
 use processes::wait::{eventually, holds_for};
 use raftlog_client::consumer::{ConsumerSettings, DeclareConsumerRequest, QueueState};
 use serde_json::json;
 
-use super::workers::{LONG_LEASE, SHORT_LEASE, WorkerScenarioFixture, assert_warned};
+use super::workers::{LONG_LEASE, SHORT_LEASE, SdkConsumerWorkerFixture, assert_warned};
 use super::{batches, links, steering};
 
 /// Also runs the scenarios of [`links`], [`steering`] and [`batches`].
-pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
+pub(super) async fn run_scenarios(built: BuiltSdkTestDriver) {
     let mut cluster = links::start_cluster().await;
-    let stage = WorkerScenarioFixture::new(built, &cluster);
+    let stage = SdkConsumerWorkerFixture::new(built, &cluster);
     rolling_deployment(&stage.only("deploy"), &mut cluster).await;
     // These handlers would block the workers of the other scenarios.
     blocking_handlers(&stage.only("block")).await;
@@ -32,13 +32,13 @@ pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
     );
 }
 
-pub(super) async fn run_with_release(built: BuiltSdkDriver, released: &ReleasedBinaries) {
+pub(super) async fn run_with_release(built: BuiltSdkTestDriver, released: &ReleasedBinaries) {
     let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&released.path("raft-node"));
     let replicator = released.path("raft-replicator");
     cluster.replicator(1).install_from(&replicator);
     cluster.start_all();
-    let stage = WorkerScenarioFixture::new(built, &cluster);
+    let stage = SdkConsumerWorkerFixture::new(built, &cluster);
     eventually("the feature level of consumers", async || {
         let listed = stage.client.list_consumers().await;
         listed.map(drop).map_err(|error| error.to_string())
@@ -56,7 +56,7 @@ pub(super) async fn run_with_release(built: BuiltSdkDriver, released: &ReleasedB
     Box::pin(steering::run_with_release(&stage)).await;
 }
 
-async fn rolling_deployment(stage: &WorkerScenarioFixture, cluster: &mut TestCluster) {
+async fn rolling_deployment(stage: &SdkConsumerWorkerFixture, cluster: &mut TestCluster) {
     let newer = json!({"prefixes": ["deploy/a", "deploy/b"], "update": true});
     let new = stage.start_with("deploy", "new", &newer);
     stage.wait_for_pulls("deploy", 1).await;
@@ -84,7 +84,7 @@ async fn rolling_deployment(stage: &WorkerScenarioFixture, cluster: &mut TestClu
 }
 
 /// Each handler blocks for a tenth of the lease, so together they take longer than it.
-async fn blocking_handlers(stage: &WorkerScenarioFixture) {
+async fn blocking_handlers(stage: &SdkConsumerWorkerFixture) {
     let subjects = "abcdefghijkl";
     stage.append_data("block", subjects, "block").await;
     let running = stage.start("block", "block", 16, SHORT_LEASE);
@@ -108,7 +108,7 @@ async fn blocking_handlers(stage: &WorkerScenarioFixture) {
     }
 }
 
-async fn drain(stage: WorkerScenarioFixture) {
+async fn drain(stage: SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("drain", "aa").await;
     let patient =
         json!({"concurrency": 2, "lease_timeout_ms": SHORT_LEASE.as_millis(), "drain_ms": 3_600_000});
@@ -138,7 +138,7 @@ async fn drain(stage: WorkerScenarioFixture) {
     assert_eq!(stage.pending("drain").await, 2);
 }
 
-async fn hung_handler(stage: WorkerScenarioFixture) {
+async fn hung_handler(stage: SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("hung", "a").await;
     // The first extension is due after two seconds.
     let options =
@@ -159,7 +159,7 @@ async fn hung_handler(stage: WorkerScenarioFixture) {
     assert_warned(&stage.stop("hung", running).await, "is lost");
 }
 
-async fn remove_attempt_timeout(stage: &WorkerScenarioFixture) {
+async fn remove_attempt_timeout(stage: &SdkConsumerWorkerFixture) {
     let request = DeclareConsumerRequest {
         name: "hung".to_owned(),
         settings: Some(ConsumerSettings {
@@ -171,7 +171,7 @@ async fn remove_attempt_timeout(stage: &WorkerScenarioFixture) {
     stage.client.declare_consumer(request).await.unwrap();
 }
 
-async fn waits_for_worker(stage: &WorkerScenarioFixture) -> Result<(), String> {
+async fn waits_for_worker(stage: &SdkConsumerWorkerFixture) -> Result<(), String> {
     match &stage.queues("hung").await[..] {
         [queue] if !queue.waits_for.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),

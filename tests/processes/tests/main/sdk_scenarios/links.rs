@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::drivers::BuiltSdkDriver;
+use processes::drivers::BuiltSdkTestDriver;
 use processes::wait::{eventually, poll};
 use raftlog_client::consumer::{QueueState, Start};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::gateway::{MockGateway, MockGatewayMode};
-use super::workers::{SHORT_LEASE, WorkerScenarioFixture};
+use super::workers::{SHORT_LEASE, SdkConsumerWorkerFixture};
 
 /// One member, whose own address is of no use to clients. So they stay with their gateway.
 pub(super) async fn start_cluster() -> TestCluster {
@@ -21,13 +21,13 @@ pub(super) async fn start_cluster() -> TestCluster {
     TestCluster::start(options.with_node_flags(&["--advertise", &unreachable])).await
 }
 
-pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
+pub(super) async fn run_scenarios(built: BuiltSdkTestDriver) {
     let cluster = start_cluster().await;
-    run_on_cluster(&WorkerScenarioFixture::new(built, &cluster), &cluster).await;
+    run_on_cluster(&SdkConsumerWorkerFixture::new(built, &cluster), &cluster).await;
 }
 
 /// The scenarios mostly wait, so they run at the same time.
-pub(super) async fn run_on_cluster(stage: &WorkerScenarioFixture, cluster: &TestCluster) {
+pub(super) async fn run_on_cluster(stage: &SdkConsumerWorkerFixture, cluster: &TestCluster) {
     let node = SocketAddr::from(cluster.address(1));
     tokio::join!(
         Box::pin(lost_response(stage.only("cut"), node)),
@@ -41,7 +41,7 @@ pub(super) async fn run_on_cluster(stage: &WorkerScenarioFixture, cluster: &Test
 
 /// Appends operations, and has the gateway hold their leases back from the worker whose pull waits. Returns the first index.
 async fn hold_response(
-    stage: &WorkerScenarioFixture,
+    stage: &SdkConsumerWorkerFixture,
     gateway: &MockGateway,
     consumer: &str,
     letters: &str,
@@ -60,7 +60,7 @@ async fn hold_response(
 }
 
 /// The lease would last for an hour, so only the number of the next pull can release it.
-async fn lost_response(stage: WorkerScenarioFixture, node: SocketAddr) {
+async fn lost_response(stage: SdkConsumerWorkerFixture, node: SocketAddr) {
     let gateway = MockGateway::start(node).await;
     let running = stage.start_with("cut", "cut", &json!({"address": gateway.address}));
     let first = hold_response(&stage, &gateway, "cut", "a").await;
@@ -72,7 +72,7 @@ async fn lost_response(stage: WorkerScenarioFixture, node: SocketAddr) {
     stage.stop("cut", running).await;
 }
 
-async fn stop_before_the_response(stage: WorkerScenarioFixture, node: SocketAddr) {
+async fn stop_before_the_response(stage: SdkConsumerWorkerFixture, node: SocketAddr) {
     let gateway = MockGateway::start(node).await;
     let options = json!({"address": gateway.address, "concurrency": 3});
     let running = stage.start_with("stop", "stop", &options);
@@ -94,7 +94,7 @@ async fn stop_before_the_response(stage: WorkerScenarioFixture, node: SocketAddr
 }
 
 /// To the worker, this is the same as being suspended with the response in its socket.
-async fn stale_response(stage: WorkerScenarioFixture, node: SocketAddr) {
+async fn stale_response(stage: SdkConsumerWorkerFixture, node: SocketAddr) {
     let gateway = MockGateway::start(node).await;
     let options = json!({"address": gateway.address, "lease_timeout_ms": SHORT_LEASE.as_millis()});
     let running = stage.start_with("stale", "stale", &options);
@@ -110,7 +110,7 @@ async fn stale_response(stage: WorkerScenarioFixture, node: SocketAddr) {
     stage.stop("stale", running).await;
 }
 
-async fn denials(stage: WorkerScenarioFixture, node: SocketAddr) {
+async fn denials(stage: SdkConsumerWorkerFixture, node: SocketAddr) {
     let gateway = MockGateway::start(node).await;
     let running = stage.start_with("denied", "denied", &json!({"address": gateway.address}));
     stage.wait_for_pulls("denied", 1).await;
@@ -131,7 +131,7 @@ async fn denials(stage: WorkerScenarioFixture, node: SocketAddr) {
     stage.stop("denied", running).await;
 }
 
-async fn slow_handlers(stage: WorkerScenarioFixture, node: SocketAddr) {
+async fn slow_handlers(stage: SdkConsumerWorkerFixture, node: SocketAddr) {
     const OPERATION_BYTES: usize = 20_000;
     const HANDLER_TIME: Duration = Duration::from_millis(1_050);
     let gateway = MockGateway::start(node).await;
@@ -153,7 +153,7 @@ async fn slow_handlers(stage: WorkerScenarioFixture, node: SocketAddr) {
 }
 
 /// In one response, these operations would take longer than a pull may.
-async fn slow_link(stage: WorkerScenarioFixture, node: SocketAddr) {
+async fn slow_link(stage: SdkConsumerWorkerFixture, node: SocketAddr) {
     let gateway = MockGateway::start(node).await;
     gateway.restart(MockGatewayMode::Slow);
     let letters: String = ('a'..='z').chain('A'..='Z').collect();

@@ -1,7 +1,7 @@
 //! Concurrent loads share calls of `ReadMany`, and still behave like reads of their own.
 
 use futures::future::join_all;
-use processes::drivers::BuiltSdkDriver;
+use processes::drivers::BuiltSdkTestDriver;
 use raftlog_proto::v1::NewOperation;
 use raftlog_proto::{error, reason};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use super::reads::indexes;
 use super::server::{FORBIDDEN_SUBJECT, LONG_SUBJECT, MockSdkCluster};
 use super::{SHORT, SdkScenarioFixture, assert_has};
 
-pub(super) async fn run_scenarios(build: fn() -> BuiltSdkDriver) {
+pub(super) async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
     let (cluster, addresses) = MockSdkCluster::start().await;
     // A client remembers that a connection lacks the call.
     let new_client = || SdkScenarioFixture {

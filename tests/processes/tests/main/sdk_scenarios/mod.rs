@@ -19,7 +19,7 @@ mod workers;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use processes::drivers::{BuiltSdkDriver, SdkDriver, SdkLanguage};
+use processes::drivers::{BuiltSdkTestDriver, SdkLanguage, SdkTestDriver};
 use processes::python::{GrpcioVersion, PythonInterpreter};
 use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{binaries, typescript};
@@ -50,7 +50,7 @@ async fn the_python_sdk_follows_the_scenarios() {
 #[test_support::test]
 async fn the_blocking_python_client_follows_the_scenarios_with_the_newest_grpcio() {
     run_scenarios(|| {
-        BuiltSdkDriver::python(&PythonInterpreter::with(GrpcioVersion::Newest), &["--blocking"])
+        BuiltSdkTestDriver::python(&PythonInterpreter::with(GrpcioVersion::Newest), &["--blocking"])
     })
     .await;
 }
@@ -72,7 +72,7 @@ async fn python_workers_follow_the_scenarios() {
 
 #[test_support::test]
 async fn blocking_python_workers_follow_the_scenarios_with_the_newest_grpcio() {
-    consumers::run_scenarios(BuiltSdkDriver::python(
+    consumers::run_scenarios(BuiltSdkTestDriver::python(
         &PythonInterpreter::with(GrpcioVersion::Newest),
         &["--blocking"],
     ))
@@ -96,7 +96,7 @@ fn the_typescript_sdk_follows_the_scenarios_in_node_and_in_a_browser() {
 
 #[test_support::test]
 async fn typescript_workers_follow_the_scenarios() {
-    consumers::run_scenarios(BuiltSdkDriver::typescript(&[])).await;
+    consumers::run_scenarios(BuiltSdkTestDriver::typescript(&[])).await;
 }
 
 #[test_support::test(Browser)]
@@ -104,7 +104,7 @@ async fn typescript_workers_follow_the_scenarios_in_a_browser() {
     requirements::binary("chromium");
     let port = test_support::port::reserve().to_string();
     let origin = format!("http://127.0.0.1:{port}");
-    let built = BuiltSdkDriver::typescript(&["--browser", &port]);
+    let built = BuiltSdkTestDriver::typescript(&["--browser", &port]);
     consumers::run_with_node_flags(built, &["--cors-origin", &origin]).await;
 }
 
@@ -125,7 +125,7 @@ async fn python_workers_cope_with_deployments_handlers_and_links() {
 
 #[test_support::test]
 async fn blocking_python_workers_cope_with_deployments_handlers_and_links() {
-    handlers::run_scenarios(BuiltSdkDriver::python(
+    handlers::run_scenarios(BuiltSdkTestDriver::python(
         &PythonInterpreter::with(GrpcioVersion::Newest),
         &["--blocking"],
     ))
@@ -134,12 +134,12 @@ async fn blocking_python_workers_cope_with_deployments_handlers_and_links() {
 
 #[test_support::test]
 async fn typescript_workers_cope_with_deployments_handlers_and_links() {
-    handlers::run_scenarios(BuiltSdkDriver::typescript(&[])).await;
+    handlers::run_scenarios(BuiltSdkTestDriver::typescript(&[])).await;
 }
 
 #[test_support::test]
 async fn raftctl_deliver_copes_with_links() {
-    links::run_scenarios(BuiltSdkDriver::deliver()).await;
+    links::run_scenarios(BuiltSdkTestDriver::deliver()).await;
 }
 
 #[test_support::test]
@@ -148,14 +148,14 @@ async fn workers_of_all_sdks_work_with_version_0_3() {
     for built in SdkLanguage::ALL
         .map(SdkLanguage::build)
         .into_iter()
-        .chain([BuiltSdkDriver::typescript(&[])])
+        .chain([BuiltSdkTestDriver::typescript(&[])])
     {
         handlers::run_with_release(built, &released).await;
     }
 }
 
 /// One client lives through all scenarios but those of loads, so none may leave it unusable. Its first address is dead.
-async fn run_scenarios(build: fn() -> BuiltSdkDriver) {
+async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
     let (cluster, mut addresses) = MockSdkCluster::start().await;
     addresses.insert(0, cluster.unreachable.clone());
     let stage = SdkScenarioFixture {
@@ -169,7 +169,7 @@ async fn run_scenarios(build: fn() -> BuiltSdkDriver) {
 }
 
 struct SdkScenarioFixture {
-    driver: SdkDriver,
+    driver: SdkTestDriver,
     cluster: MockSdkCluster,
 }
 

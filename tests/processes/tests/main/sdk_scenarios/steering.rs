@@ -7,18 +7,18 @@ use raftlog_proto::reason;
 use serde_json::{Value, json};
 
 use super::assert_has;
-use super::workers::WorkerScenarioFixture;
+use super::workers::SdkConsumerWorkerFixture;
 
 /// Its milliseconds do not fit into 32 bits.
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
-pub(super) async fn run_scenarios(stage: &WorkerScenarioFixture) {
+pub(super) async fn run_scenarios(stage: &SdkConsumerWorkerFixture) {
     long_delay(&stage.only("later")).await;
     pause_and_redelivery(&stage.only("steer")).await;
 }
 
 /// Version 0.3.0 knows none of this, and would deliver at once.
-pub(super) async fn run_with_release(stage: &WorkerScenarioFixture) {
+pub(super) async fn run_with_release(stage: &SdkConsumerWorkerFixture) {
     let unavailable = json!({"error": reason::FEATURE_UNAVAILABLE});
     let (first, _) = stage.append("early", "a").await;
     let rejected = stage.start_with("early", "delayed", &json!({"delay_ms": 1}));
@@ -31,7 +31,7 @@ pub(super) async fn run_with_release(stage: &WorkerScenarioFixture) {
     }
 }
 
-async fn long_delay(stage: &WorkerScenarioFixture) {
+async fn long_delay(stage: &SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("later", "a").await;
     let long = stage.start_with("later", "long", &json!({"delay_ms": YEAR.as_millis()}));
     stage.wait_for_pulls("later", 1).await;
@@ -46,7 +46,7 @@ async fn long_delay(stage: &WorkerScenarioFixture) {
     stage.stop("long", long).await;
 }
 
-async fn pause_and_redelivery(stage: &WorkerScenarioFixture) {
+async fn pause_and_redelivery(stage: &SdkConsumerWorkerFixture) {
     let progress =
         |state: &str, index: u64| json!([{"name": "steer", "state": state, "index": index, "scheduled": 0}]);
     let (first, _) = stage.append("steer", "a").await;
@@ -71,12 +71,12 @@ async fn pause_and_redelivery(stage: &WorkerScenarioFixture) {
 }
 
 /// Makes a call about a consumer and its subject `CONSUMER/a`. Only a redelivery uses `from`.
-async fn call_consumer(stage: &WorkerScenarioFixture, call: &str, consumer: &str, from: u64) -> Value {
+async fn call_consumer(stage: &SdkConsumerWorkerFixture, call: &str, consumer: &str, from: u64) -> Value {
     let call = json!({"call": call, "name": consumer, "subject": format!("{consumer}/a"), "from": from});
     stage.driver.call(call, WAIT_TIMEOUT).await
 }
 
-async fn wait_for_progress(stage: &WorkerScenarioFixture, consumer: &str, expected: &Value) {
+async fn wait_for_progress(stage: &SdkConsumerWorkerFixture, consumer: &str, expected: &Value) {
     eventually(&expected.to_string(), async || {
         let response = call_consumer(stage, "explain", consumer, 0).await;
         if response["consumers"] == *expected {

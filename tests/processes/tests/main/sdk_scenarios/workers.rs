@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use processes::cluster::TestCluster;
-use processes::drivers::{BuiltSdkDriver, SdkDriver};
+use processes::drivers::{BuiltSdkTestDriver, SdkTestDriver};
 use processes::wait::{WAIT_TIMEOUT, eventually};
 use raftlog_client::consumer::{ListQueuesRequest, Queue, QueueState, RetryQueuesRequest};
 use raftlog_client::{Append, Client, NewOperation};
@@ -22,8 +22,8 @@ pub(super) const SHORT_LEASE: Duration = Duration::from_secs(3);
 const WHOLE_TEST: Duration = Duration::from_hours(1);
 
 #[derive(Clone)]
-pub(super) struct WorkerScenarioFixture {
-    pub(super) driver: Arc<SdkDriver>,
+pub(super) struct SdkConsumerWorkerFixture {
+    pub(super) driver: Arc<SdkTestDriver>,
     pub(super) client: Client,
     /// The deliveries that no scenario has taken yet.
     deliveries: watch::Sender<Vec<Value>>,
@@ -32,8 +32,8 @@ pub(super) struct WorkerScenarioFixture {
     _collector: Arc<JoinSet<()>>,
 }
 
-impl WorkerScenarioFixture {
-    pub(super) fn new(built: BuiltSdkDriver, cluster: &TestCluster) -> Self {
+impl SdkConsumerWorkerFixture {
+    pub(super) fn new(built: BuiltSdkTestDriver, cluster: &TestCluster) -> Self {
         let addresses: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
         let driver = Arc::new(built.start(&addresses));
         let deliveries = watch::Sender::new(Vec::new());
@@ -226,7 +226,7 @@ pub(super) fn consume(consumer: &str, worker: &str, concurrency: u32, lease: Dur
     })
 }
 
-async fn collect(driver: Arc<SdkDriver>, deliveries: watch::Sender<Vec<Value>>) {
+async fn collect(driver: Arc<SdkTestDriver>, deliveries: watch::Sender<Vec<Value>>) {
     loop {
         let delivery = driver.call(json!({"call": "delivery"}), WHOLE_TEST).await;
         deliveries.send_modify(|all| all.push(delivery));

@@ -1,7 +1,7 @@
 //! Connections that do not complete a handshake, and more connections than a port allows.
 
 use processes::certificates::TestCertificates;
-use processes::cluster::{NamespaceHost, TestCluster, TestClusterConfig};
+use processes::cluster::{LinuxNamespaceHost, TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -102,7 +102,7 @@ async fn stalled_handshakes_stay_within_the_limit_of_a_port() {
     options.node_flags.extend(certificates.flags());
     let modes = ["--tls-peers", "require", "--tls-clients", "allow"];
     options.node_flags.extend(modes.map(str::to_owned));
-    let host = NamespaceHost {
+    let host = LinuxNamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: vec![prlimit.display().to_string(), "--nofile=256:256".to_owned()],

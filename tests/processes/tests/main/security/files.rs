@@ -175,7 +175,7 @@ async fn http_needs_no_system_ca_and_sends_a_token_without_its_byte_order_mark()
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
     let settings = without.map(|(name, value)| format!("{name}={value}"));
-    let host = processes::cluster::NamespaceHost {
+    let host = processes::cluster::LinuxNamespaceHost {
         address: std::net::Ipv4Addr::LOCALHOST,
         peer_address: std::net::Ipv4Addr::LOCALHOST,
         launcher: std::iter::once("env".to_owned()).chain(settings).collect(),

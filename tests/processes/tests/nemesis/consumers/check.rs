@@ -1,6 +1,6 @@
 //! Checks the calls of a service's handlers against the log.
 
-use super::ConsumingService;
+use super::NemesisConsumerKind;
 use raftlog_client::LoggedOperation;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(super) enum DeliveryViolation {
 
 /// Checks the order of the calls, and that all operations up to `last` have succeeded. Returns the number of repeats.
 pub(super) fn check_calls(
-    service: ConsumingService,
+    service: NemesisConsumerKind,
     calls: &[RecordedHandlerCall],
     log: &[LoggedOperation],
     last: u64,
@@ -68,24 +68,32 @@ fn finds_each_violation() {
     let log: Vec<_> = operations.collect();
     // A negative index stands for a call that has failed.
     for (service, indexes, expected) in [
-        (ConsumingService::Mailer, &[2_i8, -1, 1, 3, 1][..], Ok(1)),
+        (NemesisConsumerKind::Mailer, &[2_i8, -1, 1, 3, 1][..], Ok(1)),
         (
-            ConsumingService::Mailer,
+            NemesisConsumerKind::Mailer,
             &[3, 1, 2],
             Err(DeliveryViolation::Early(3)),
         ),
         (
-            ConsumingService::Mailer,
+            NemesisConsumerKind::Mailer,
             &[-1, 3],
             Err(DeliveryViolation::Early(3)),
         ),
         (
-            ConsumingService::Mailer,
+            NemesisConsumerKind::Mailer,
             &[1, 2, -3],
             Err(DeliveryViolation::Missing(3)),
         ),
-        (ConsumingService::Mailer, &[4], Err(DeliveryViolation::Foreign(4))),
-        (ConsumingService::Dead, &[2, 1], Err(DeliveryViolation::Early(2))),
+        (
+            NemesisConsumerKind::Mailer,
+            &[4],
+            Err(DeliveryViolation::Foreign(4)),
+        ),
+        (
+            NemesisConsumerKind::Dead,
+            &[2, 1],
+            Err(DeliveryViolation::Early(2)),
+        ),
     ] {
         let calls = indexes.iter().map(|index| RecordedHandlerCall {
             worker: 1,

@@ -8,8 +8,8 @@ use crate::run::wipe;
 use check::{RecordedHandlerCall, check_calls};
 use processes::address::ServiceAddress;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::links::LinkPacketLosses;
-use processes::network::NamespaceNetwork;
+use processes::links::InjectedPacketLosses;
+use processes::network::LinuxNamespaceNetwork;
 use processes::wait::eventually;
 use processes::{api, events};
 use raftlog_client::consumer::{ConsumerOrder, Delivery, HandlerError, Start, Worker};
@@ -39,7 +39,7 @@ const REASONS_OF_FAULTS: [&str; 5] = [
 
 /// A consumer, and the application behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum ConsumingService {
+enum NemesisConsumerKind {
     /// Gets all subjects.
     Billing,
     /// Gets the orders, and fails on one of them.
@@ -48,7 +48,7 @@ enum ConsumingService {
     Dead,
 }
 
-impl ConsumingService {
+impl NemesisConsumerKind {
     const ALL: [Self; 3] = [Self::Billing, Self::Mailer, Self::Dead];
 
     fn name(self) -> String {
@@ -86,7 +86,7 @@ struct ConsumerObservations {
     /// The numbers of failed submissions, by reason.
     failures: BTreeMap<String, u64>,
     /// In the order of their beginning.
-    calls: BTreeMap<ConsumingService, Vec<RecordedHandlerCall>>,
+    calls: BTreeMap<NemesisConsumerKind, Vec<RecordedHandlerCall>>,
     is_mailer_repaired: bool,
 }
 
@@ -96,12 +96,12 @@ type SharedConsumerObservations = Arc<Mutex<ConsumerObservations>>;
 struct ConsumerNemesisRun {
     tasks: JoinSet<Result<(), Error>>,
     cluster: TestCluster,
-    network: NamespaceNetwork,
+    network: LinuxNamespaceNetwork,
     seen: SharedConsumerObservations,
     stop_workers: watch::Sender<()>,
 }
 
-pub(crate) async fn run(network: NamespaceNetwork) {
+pub(crate) async fn run(network: LinuxNamespaceNetwork) {
     let mut run = ConsumerNemesisRun::start(network).await;
     let (stop_writer, stopped) = watch::channel(());
     let writer = tokio::spawn(write(run.cluster.addresses(), Arc::clone(&run.seen), stopped));
@@ -117,7 +117,7 @@ pub(crate) async fn run(network: NamespaceNetwork) {
 }
 
 impl ConsumerNemesisRun {
-    async fn start(mut network: NamespaceNetwork) -> Self {
+    async fn start(mut network: LinuxNamespaceNetwork) -> Self {
         // Without `--retain-all`, each new member would start from a snapshot.
         let flags = ["--retain-all", "--snapshot-every-operations", "100"];
         let mut cluster = TestCluster::prepare(TestClusterConfig {
@@ -142,15 +142,15 @@ impl ConsumerNemesisRun {
         };
         // This worker declares its consumer, pulls nothing, and dies.
         let client = run.client();
-        let idle = ConsumingService::Dead.worker().concurrency(0);
+        let idle = NemesisConsumerKind::Dead.worker().concurrency(0);
         let declared = eventually("the dead consumer to exist", async || {
-            let consumer = client.get_consumer(ConsumingService::Dead.name()).await;
+            let consumer = client.get_consumer(NemesisConsumerKind::Dead.name()).await;
             consumer.map_err(|error| error.to_string())
         });
         let consumed = client.consume(idle, declared, |_| async { Ok(()) }).await;
         consumed.unwrap();
-        run.start_workers(ConsumingService::Billing);
-        run.start_workers(ConsumingService::Mailer);
+        run.start_workers(NemesisConsumerKind::Billing);
+        run.start_workers(NemesisConsumerKind::Mailer);
         run
     }
 
@@ -159,12 +159,12 @@ impl ConsumerNemesisRun {
     }
 
     /// Starts two workers, each with its own connections.
-    fn start_workers(&mut self, service: ConsumingService) {
+    fn start_workers(&mut self, service: NemesisConsumerKind) {
         for worker in 1..=2 {
             let seen = Arc::clone(&self.seen);
             let handler = move |Delivery { operation, .. }| {
                 let mut seen = seen.lock().unwrap();
-                let has_succeeded = service != ConsumingService::Mailer
+                let has_succeeded = service != NemesisConsumerKind::Mailer
                     || operation.subject != FAILING
                     || seen.is_mailer_repaired;
                 seen.calls.entry(service).or_default().push(RecordedHandlerCall {
@@ -192,11 +192,11 @@ impl ConsumerNemesisRun {
             let ended = self.tasks.try_join_next();
             assert!(ended.is_none(), "a worker has ended after {after}: {ended:?}");
             let seen = self.seen.lock().unwrap();
-            for service in [ConsumingService::Billing, ConsumingService::Mailer] {
+            for service in [NemesisConsumerKind::Billing, NemesisConsumerKind::Mailer] {
                 let calls = seen.calls.get(&service).into_iter().flatten();
                 let delivered: BTreeSet<u64> = calls.map(|call| call.operation.index).collect();
                 for (index, &(subject, _)) in seen.acknowledged.range(..=last) {
-                    let is_stuck = (service, subject) == (ConsumingService::Mailer, FAILING);
+                    let is_stuck = (service, subject) == (NemesisConsumerKind::Mailer, FAILING);
                     if service.queue(subject).is_some() && !is_stuck && !delivered.contains(index) {
                         return Err(format!("{service:?} lacks operation {index} of {subject}"));
                     }
@@ -245,7 +245,7 @@ impl ConsumerNemesisRun {
     /// Workers still reach the old leader, which takes acknowledgements that it can never commit.
     async fn partition(&mut self) {
         let leader = self.cluster.leader().await;
-        let mut losses = LinkPacketLosses::default();
+        let mut losses = InjectedPacketLosses::default();
         for other in self.cluster.others(&[leader]) {
             losses.lose((leader, other), 100);
             losses.lose((other, leader), 100);
@@ -253,7 +253,7 @@ impl ConsumerNemesisRun {
         self.network.set_losses(&losses);
         self.wait_for_progress("the start of the partition").await;
         assert!(self.network.dropped() > 0, "no packet was lost");
-        self.network.set_losses(&LinkPacketLosses::default());
+        self.network.set_losses(&InjectedPacketLosses::default());
         self.cluster.make_leader(leader).await;
         self.wait_for_progress("the return of the old leader").await;
     }
@@ -280,11 +280,11 @@ impl ConsumerNemesisRun {
     /// Repairs the mailer and revives the dead service, which both need operations from before the first fault. Checks everything.
     async fn finish(mut self) {
         self.seen.lock().unwrap().is_mailer_repaired = true;
-        self.start_workers(ConsumingService::Dead);
+        self.start_workers(NemesisConsumerKind::Dead);
         let log = events::log(self.cluster.replicator_address(1)).await;
         let client = self.client();
         let last = log.last().unwrap().index;
-        for service in ConsumingService::ALL {
+        for service in NemesisConsumerKind::ALL {
             eventually(&format!("{service:?} to have nothing pending"), async || {
                 let consumer = client.get_consumer(service.name()).await;
                 let status = consumer.map_err(|error| error.to_string())?.status.unwrap();
@@ -301,14 +301,14 @@ impl ConsumerNemesisRun {
         let all = events::log(self.cluster.replicator_address(1)).await;
         let seen = self.seen.lock().unwrap();
         check_writer(&seen, &log);
-        for service in ConsumingService::ALL {
+        for service in NemesisConsumerKind::ALL {
             let checked = check_calls(service, &seen.calls[&service], &all, last);
             let repeats = checked.unwrap_or_else(|violation| panic!("{service:?}: {violation:?}"));
             println!("{service:?} got {repeats} repeats");
         }
-        let failed = seen.calls[&ConsumingService::Mailer].iter();
+        let failed = seen.calls[&NemesisConsumerKind::Mailer].iter();
         assert!(failed.filter(|call| !call.has_succeeded).count() > 1);
-        let billing = seen.calls[&ConsumingService::Billing].iter();
+        let billing = seen.calls[&NemesisConsumerKind::Billing].iter();
         let workers: BTreeSet<u32> = billing.map(|call| call.worker).collect();
         assert_eq!(workers.len(), 2, "the workers have not competed");
     }

@@ -47,7 +47,7 @@ const ROUNDS: usize = 8;
 const FILLED: u64 = 24;
 
 /// A client at the ports of one member.
-struct TenantProbeClient {
+struct TenantIsolationTestClient {
     is_limited: bool,
     node: Channel,
     replicator: Channel,
@@ -108,7 +108,7 @@ pub(super) async fn reveal_nothing_of_others(cluster: &TestCluster, certificates
     let mut responses = [Vec::new(), Vec::new()];
     for (responses, (client, rounds)) in responses.iter_mut().zip([(&acme, ROUNDS), (&ops, 1)]) {
         for node in cluster.numbers() {
-            let mut caller = TenantProbeClient {
+            let mut caller = TenantIsolationTestClient {
                 is_limited: rounds == ROUNDS,
                 node: channel(cluster.address(node), client).await,
                 replicator: channel(cluster.replicator_address(node), client).await,
@@ -174,7 +174,7 @@ fn is_readable(text: &str) -> bool {
     READABLE.iter().any(|prefix| text.starts_with(prefix))
 }
 
-impl TenantProbeClient {
+impl TenantIsolationTestClient {
     async fn run(&mut self, rounds: usize) {
         let is_limited = self.is_limited;
         for row in TABLE
