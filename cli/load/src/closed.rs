@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     connection::LoadTestConnection,
-    recorder::{LoadOutcome, LoadTestRecorder, join},
+    recorder::{LoadTestRecorder, LoadTestResult, join},
     span::LoadTestTimeSpan,
 };
 
@@ -27,7 +27,7 @@ pub async fn run(
     operation: &Bytes,
     span: LoadTestTimeSpan,
     tick: impl FnMut(Duration),
-) -> LoadOutcome {
+) -> LoadTestResult {
     assert!(
         !connections.is_empty(),
         "clients need a connection to write through"
@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    async fn run_against(servers: &[Arc<MockLoadTestConnection>], clients: usize) -> LoadOutcome {
+    async fn run_against(servers: &[Arc<MockLoadTestConnection>], clients: usize) -> LoadTestResult {
         let connections: Vec<Arc<dyn LoadTestConnection>> = servers
             .iter()
             .map(|server| Arc::clone(server) as Arc<dyn LoadTestConnection>)

@@ -1,7 +1,7 @@
 //! Load generators and their measurements, shared by `raftctl bench` and `tests/benchmark` so that their results are comparable.
 //!
 //! - [`closed`] runs clients that each write one operation after the other, through a [`LoadTestConnection`]. [`streamed`] pipelines operations.
-//! - They write during a [`LoadTestTimeSpan`], and return an [`LoadOutcome`] with a histogram of [`latency`].
+//! - They write during a [`LoadTestTimeSpan`], and return an [`LoadTestResult`] with a histogram of [`latency`].
 //! - [`floor`] measures the lowest latency that a replicated commit can have on this host.
 //!
 //! ```
@@ -44,6 +44,6 @@ pub mod streamed;
 mod unary;
 
 pub use connection::{LoadTestConnection, LoadTestWriteError};
-pub use recorder::LoadOutcome;
+pub use recorder::LoadTestResult;
 pub use span::LoadTestTimeSpan;
 pub use unary::LoadTestUnaryClient;

@@ -17,7 +17,7 @@ const TICK: Duration = Duration::from_millis(100);
 
 /// The result of a load.
 #[derive(Debug)]
-pub struct LoadOutcome {
+pub struct LoadTestResult {
     /// Latencies of the operations that were acknowledged within the measured time.
     pub latencies: LatencyHistogram,
     /// Number of operations that were acknowledged within the measured time.
@@ -28,7 +28,7 @@ pub struct LoadOutcome {
     pub first_error: Option<LoadTestWriteError>,
 }
 
-impl LoadOutcome {
+impl LoadTestResult {
     /// Acknowledged operations per second during the measured time of `span`.
     #[expect(
         clippy::cast_precision_loss,
@@ -81,9 +81,9 @@ impl LoadTestRecorder {
             .get_or_insert(error);
     }
 
-    pub(crate) fn into_outcome(self) -> LoadOutcome {
+    pub(crate) fn into_outcome(self) -> LoadTestResult {
         let first_error = self.first_error.into_inner();
-        LoadOutcome {
+        LoadTestResult {
             latencies: self.latencies,
             acknowledged: self.acknowledged.into_inner(),
             errors: self.errors.into_inner(),

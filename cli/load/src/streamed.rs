@@ -11,7 +11,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
     connection::LoadTestWriteError,
-    recorder::{LoadOutcome, LoadTestRecorder, join},
+    recorder::{LoadTestRecorder, LoadTestResult, join},
     span::LoadTestTimeSpan,
 };
 
@@ -21,7 +21,7 @@ pub async fn run(
     operation: &Bytes,
     span: LoadTestTimeSpan,
     tick: impl FnMut(Duration),
-) -> LoadOutcome {
+) -> LoadTestResult {
     let recorder = Arc::new(LoadTestRecorder::new(span));
     let mut tasks = JoinSet::new();
     for session in sessions {

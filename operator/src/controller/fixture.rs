@@ -11,10 +11,10 @@ use serde_json::Value;
 use super::plan::step::ReconcileStep;
 use super::plan::{ClusterReconcilePlan, DesiredRaftCluster, plan};
 use super::view::ObservedRaftCluster;
-use super::view::claim::VolumeClaimView;
-use super::view::pod::PodView;
+use super::view::claim::ObservedVolumeClaim;
+use super::view::pod::ObservedKubePod;
 use super::view::raft::hex;
-use super::view::stateful_set::{PodTemplateOrigin, StatefulSetView};
+use super::view::stateful_set::{ObservedStatefulSet, PodTemplateOrigin};
 use crate::crd::RaftCluster;
 use crate::crd::status::{ClusterImages, MemberStatus};
 use crate::resources::feature_levels::KnownFeatureLevels;
@@ -132,7 +132,7 @@ impl RaftClusterFixture {
     }
 
     pub(crate) fn add_stateful_set(&mut self, replicas: u32) {
-        self.observed.stateful_set = Some(StatefulSetView {
+        self.observed.stateful_set = Some(ObservedStatefulSet {
             uid: "set-1".into(),
             deleting: false,
             replicas,
@@ -159,7 +159,7 @@ impl RaftClusterFixture {
         set.claims.as_mut().unwrap()
     }
 
-    pub(crate) fn claim(&mut self, node: u32) -> &mut VolumeClaimView {
+    pub(crate) fn claim(&mut self, node: u32) -> &mut ObservedVolumeClaim {
         self.observed.claims.get_mut(&node).unwrap()
     }
 
@@ -189,7 +189,7 @@ impl RaftClusterFixture {
         let revision = pod::revision(&self.template()).map(str::to_owned);
         self.observed.pods.insert(
             node,
-            PodView {
+            ObservedKubePod {
                 name: format!("demo-{}", node - 1),
                 uid: format!("uid-{node}"),
                 revision,
@@ -202,18 +202,18 @@ impl RaftClusterFixture {
                     client_address: format!("demo-{}.demo-peers.shop.svc:5001", node - 1),
                     ..NodeStatus::default()
                 }),
-                ..PodView::default()
+                ..ObservedKubePod::default()
             },
         );
-        let claim = VolumeClaimView {
+        let claim = ObservedVolumeClaim {
             name: format!("data-demo-{}", node - 1),
             size: Some("1Gi".into()),
-            ..VolumeClaimView::default()
+            ..ObservedVolumeClaim::default()
         };
         self.observed.claims.insert(node, claim);
     }
 
-    pub(crate) fn pod(&mut self, node: u32) -> &mut PodView {
+    pub(crate) fn pod(&mut self, node: u32) -> &mut ObservedKubePod {
         self.observed.pods.get_mut(&node).unwrap()
     }
 

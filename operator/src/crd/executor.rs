@@ -127,7 +127,7 @@ pub struct SubprocessExecutorSpec {
     /// Operation, the default, runs the command for each operation, which it reads from stdin. Lines runs it once, and writes a line to
     /// its stdin for each operation.
     #[serde(default)]
-    pub mode: ExecMode,
+    pub mode: SubprocessInputModeSpec,
     /// The number of attempts at a time; 1 by default. The operations of a subject are still delivered in order, one attempt after another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "i32", range(min = 1, max = 1_024))]
@@ -164,13 +164,13 @@ pub(super) fn attempt_timeout() -> DurationText {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum ExecMode {
+pub enum SubprocessInputModeSpec {
     #[default]
     Operation,
     Lines,
 }
 
-impl ExecMode {
+impl SubprocessInputModeSpec {
     /// The value of the replicator's flag.
     pub fn name(self) -> &'static str {
         match self {

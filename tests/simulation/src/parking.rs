@@ -9,7 +9,7 @@ use crate::violation::{InvariantResult, check_invariant};
 
 /// Tracks the delivery of the operations of the cluster, or of one replicator if every replicator executes.
 #[derive(Debug, Default)]
-pub(crate) struct DeadLetterInvariantChecker {
+pub(crate) struct ParkingInvariantChecker {
     /// Operations that have reached the endpoint.
     delivered: BTreeSet<OperationIndex>,
     /// Operations that were parked or skipped, and have not reached the endpoint.
@@ -22,7 +22,7 @@ pub(crate) struct DeadLetterInvariantChecker {
     confirmed: BTreeMap<OperationIndex, Option<Term>>,
 }
 
-impl DeadLetterInvariantChecker {
+impl ParkingInvariantChecker {
     pub(crate) fn delivered(&mut self, index: OperationIndex) {
         self.delivered.insert(index);
         self.undelivered.remove(&index);
@@ -90,4 +90,4 @@ impl DeadLetterInvariantChecker {
 }
 
 /// The checkers by node; that of the cluster has the number 0.
-pub(crate) type ParkingCheckers = BTreeMap<NodeNumber, DeadLetterInvariantChecker>;
+pub(crate) type ParkingCheckers = BTreeMap<NodeNumber, ParkingInvariantChecker>;

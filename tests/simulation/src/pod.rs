@@ -10,7 +10,7 @@ use raftlog_replicator::core::{ReplicatorCore, ReplicatorStreamId};
 use raftlog_time::MonotonicTime;
 
 use crate::clock::SimClock;
-use crate::cluster::{PodProcessKind, SimDeadLetterExecutor};
+use crate::cluster::{PodProcessKind, SimParkingExecutor};
 use crate::disk::SimDisk;
 use crate::event::ScheduledSimEvent;
 use crate::machine::SimStateMachine;
@@ -31,7 +31,7 @@ pub(crate) struct SimPod {
     /// Operations that the executor has received but not completed, with the term if only the leader's replicator executes.
     pub(crate) executing: VecDeque<(LogOperation, Option<Term>)>,
     /// The executor, in runs in which it parks operations.
-    pub(crate) parking_executor: Option<SimDeadLetterExecutor>,
+    pub(crate) parking_executor: Option<SimParkingExecutor>,
     /// The operation after which the log of the replicator began at the last observation.
     pub(crate) history_after: OperationIndex,
     /// The processes that have `--retain-all`.

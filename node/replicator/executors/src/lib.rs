@@ -36,8 +36,8 @@ pub use parking::{
 };
 pub use runtime::{
     ApplyResultHashCache, ApplyResultHashesResponse, AwaitedExecutionResults, DeliveryExecutorConfig,
-    ExecMode, ExecutionCoreAccess, ExecutorConfig, ExecutorFlags, ExecutorLogSource,
-    ExecutorProcessResources, ExecutorRuntime, ExecutorSetup, PendingExecutorQuery, SnapshotSpoolFile,
+    ExecutionCoreAccess, ExecutorConfig, ExecutorFlags, ExecutorLogSource, ExecutorProcessResources,
+    ExecutorRuntime, ExecutorSetup, PendingExecutorQuery, SnapshotSpoolFile, SubprocessInputMode,
     has_dead_letters,
 };
 pub use snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};

@@ -39,12 +39,12 @@ const COMBINED_READ_BYTES_MAX: usize = READ_MANY_REQUEST_BYTES_MAX / LOADS_MAX -
 pub(super) struct RelayedReadBatcher {
     calls: Semaphore,
     unwritten: Arc<MemoryBudget>,
-    with_hashes: Mutex<Vec<QueuedLoad>>,
-    without_hashes: Mutex<Vec<QueuedLoad>>,
+    with_hashes: Mutex<Vec<QueuedRelayedRead>>,
+    without_hashes: Mutex<Vec<QueuedRelayedRead>>,
 }
 
 /// A call of `Read` that waits for the next `ReadMany`. It keeps its slot, so the slots bound the queues.
-struct QueuedLoad {
+struct QueuedRelayedRead {
     request: ReadRequest,
     slot: Arc<StreamSlot>,
     response: oneshot::Sender<Result<Option<Body>, Status>>,
@@ -68,7 +68,7 @@ impl RelayedReadBatcher {
             .ok()
     }
 
-    fn queue(&self, visibility: AuthorizedReadScope) -> MutexGuard<'_, Vec<QueuedLoad>> {
+    fn queue(&self, visibility: AuthorizedReadScope) -> MutexGuard<'_, Vec<QueuedRelayedRead>> {
         let queue = if visibility == AuthorizedReadScope::Full {
             &self.with_hashes
         } else {
@@ -78,7 +78,7 @@ impl RelayedReadBatcher {
     }
 
     /// Takes the loads for one call, without those whose clients have gone.
-    fn take_queued(&self, visibility: AuthorizedReadScope) -> Vec<QueuedLoad> {
+    fn take_queued(&self, visibility: AuthorizedReadScope) -> Vec<QueuedRelayedRead> {
         let mut queue = self.queue(visibility);
         let count = queue.len().min(LOADS_MAX);
         queue
@@ -119,7 +119,7 @@ impl LogReadRelay {
             return Ok(None);
         }
         let (response, received) = oneshot::channel();
-        let load = QueuedLoad {
+        let load = QueuedRelayedRead {
             request: request.clone(),
             slot: Arc::clone(slot),
             response,
@@ -129,7 +129,7 @@ impl LogReadRelay {
     }
 
     /// Queues a load. The first load of each call starts the task that makes it.
-    fn enqueue(&self, visibility: AuthorizedReadScope, load: QueuedLoad) {
+    fn enqueue(&self, visibility: AuthorizedReadScope, load: QueuedRelayedRead) {
         let mut queue = self.loads.queue(visibility);
         if queue.len().is_multiple_of(LOADS_MAX) {
             tokio::spawn(self.clone().serve_queued(visibility));

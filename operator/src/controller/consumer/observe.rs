@@ -16,7 +16,7 @@ use crate::controller::observe::listener::NamespacedName;
 use crate::controller::observe::nodes::LatestNodeStatusReport;
 use crate::controller::observe::{ownership, status_page, stored};
 use crate::controller::view::container::{PodProblem, cause_of_end};
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::{RaftCluster, RaftConsumer};
 use crate::resources::KubeObjectKind;
 use crate::resources::consumer::cluster_of;
@@ -44,7 +44,7 @@ pub(super) enum ReferencedCluster {
 /// A pod of a consumer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ObservedConsumerPod {
-    pub(super) pod: PodView,
+    pub(super) pod: ObservedKubePod,
     /// The pod's recent status; none if it was not queried, or has not responded.
     pub(super) status: Option<DeliverStatus>,
 }
@@ -104,7 +104,7 @@ impl ConsumerObserver {
     ) -> ObservedRaftConsumer {
         let cache = &all.shared.cache;
         let now = Timestamp::now();
-        let mut pods: Vec<PodView> = cache
+        let mut pods: Vec<ObservedKubePod> = cache
             .workers(key)
             .iter()
             .filter_map(|pod| view(pod, now))
@@ -115,7 +115,7 @@ impl ConsumerObserver {
             let object = cache.object(kind, &key.namespace, &names::consumer(&key.name))?;
             Some(json!(*object))
         };
-        let worker = |pod: PodView| ObservedConsumerPod {
+        let worker = |pod: ObservedKubePod| ObservedConsumerPod {
             status: self.responses.get(&pod.uid).map(|(status, _)| status.clone()),
             pod,
         };
@@ -129,7 +129,7 @@ impl ConsumerObserver {
 
     /// Queries at most two pods for their status. A ready pod knows the statistics of the whole consumer, and an unready pod knows why it
     /// is unready.
-    async fn query_pods(&mut self, pods: &[PodView]) {
+    async fn query_pods(&mut self, pods: &[ObservedKubePod]) {
         let asked = [true, false].map(|ready| {
             let mut running = pods.iter().filter(|pod| pod.ready == ready && !pod.deleting);
             running.find_map(|pod| {
@@ -200,12 +200,12 @@ fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> ReferencedClust
 
 /// The view of a pod. Returns `None` for a pod that has terminated permanently, as after an eviction: Kubernetes keeps such a pod, but has
 /// replaced it.
-pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<PodView> {
+pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<ObservedKubePod> {
     let status = pod.status.as_ref();
     if status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
         return None;
     }
-    let mut view = PodView::new(pod, LatestNodeStatusReport::Pending, now);
+    let mut view = ObservedKubePod::new(pod, LatestNodeStatusReport::Pending, now);
     // A container that crashes again and again is reported as terminated for much of the time.
     let mut containers = status
         .iter()

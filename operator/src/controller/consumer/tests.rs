@@ -14,7 +14,7 @@ use super::plan::{ConsumerReconcilePlan, plan};
 use super::status;
 use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::view::files::PodFilesDigestAnnotation;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::RaftConsumerStatus;
 use crate::resources::consumer::tests::consumer;
@@ -52,11 +52,11 @@ impl RaftConsumerFixture {
             ..ObservedRaftConsumer::default()
         };
         let mut world = Self { consumer, observed };
-        let pod = PodView {
+        let pod = ObservedKubePod {
             name: "p".into(),
             ready: true,
             revision: world.plan().revision,
-            ..PodView::default()
+            ..ObservedKubePod::default()
         };
         let status = Some(worker_response());
         world.observed.workers.push(ObservedConsumerPod { pod, status });

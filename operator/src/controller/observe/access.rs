@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use super::status_page;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::resources::names::{NODE_HTTP_PORT, REPLICATOR_HTTP_PORT};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl AccessRulesRolloutPoller {
     /// Starts the requests that are due; returns the responses by node number. A pod that starts later reads the latest rules.
     pub fn update(
         &mut self,
-        pods: &BTreeMap<u32, PodView>,
+        pods: &BTreeMap<u32, ObservedKubePod>,
         wanted: Option<&AccessFileHashes>,
         now: Instant,
     ) -> BTreeMap<u32, AccessRulesRolloutState> {

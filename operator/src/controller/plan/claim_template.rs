@@ -7,7 +7,7 @@ use raftlog_health::RaftStatusView;
 use super::step::ReconcileStep;
 use super::{DesiredRaftCluster, ReconcileRuleDecision, growth, requests};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
+use crate::controller::view::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
 use crate::quantity::{self, bytes};
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{DesiredKubeObject, pod};
@@ -66,10 +66,10 @@ fn bytes_max(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -
     };
     let set = observed.stateful_set.as_ref();
     let is_new = set.is_none() && observed.pods.is_empty();
-    if is_new || !claims().any(VolumeClaimView::is_bound) {
+    if is_new || !claims().any(ObservedVolumeClaim::is_bound) {
         return None;
     }
-    let granted = claims().filter_map(VolumeClaimView::granted_bytes).min()?;
+    let granted = claims().filter_map(ObservedVolumeClaim::granted_bytes).min()?;
     let present = set
         .and_then(|set| bytes(&set.claims.as_ref()?.size))
         .unwrap_or(granted);

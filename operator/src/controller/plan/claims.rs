@@ -7,7 +7,7 @@ use raftlog_health::RaftStatusView;
 use super::DesiredRaftCluster;
 use super::step::ReconcileStep;
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::VolumeClaimView;
+use crate::controller::view::claim::ObservedVolumeClaim;
 use crate::controller::view::raft::hex;
 use crate::crd::spec::VolumeRetentionPolicy;
 use crate::resources::meta::shared_owner;
@@ -49,7 +49,7 @@ pub(super) fn claims(
 /// Retains or deletes the PVC of a removed member. A retained PVC stays, even if the spec changes, until a pod uses it again.
 fn after_removal(
     node: u32,
-    claim: &VolumeClaimView,
+    claim: &ObservedVolumeClaim,
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
@@ -83,7 +83,7 @@ fn after_removal(
 /// Whether the removal of its member is committed and its pod is deleted.
 pub(super) fn is_unused(
     node: u32,
-    claim: &VolumeClaimView,
+    claim: &ObservedVolumeClaim,
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,

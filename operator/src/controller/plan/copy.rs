@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::step::ReconcileStep;
 use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem, converge};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::VolumeClaimView;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::claim::ObservedVolumeClaim;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::resources::{KubeObjectKind, home};
 
 /// Reason: the RaftCluster is a copy of another.
@@ -111,7 +111,7 @@ fn original(
 }
 
 /// The home of a pod's data, according to its node.
-fn reported(pod: &PodView, here: &NamespacedRaftClusterName) -> Option<NamespacedRaftClusterName> {
+fn reported(pod: &ObservedKubePod, here: &NamespacedRaftClusterName) -> Option<NamespacedRaftClusterName> {
     let Some(status) = &pod.node else {
         return pod.copy_of.clone();
     };
@@ -126,7 +126,9 @@ fn reported(pod: &PodView, here: &NamespacedRaftClusterName) -> Option<Namespace
 }
 
 /// The PVCs that are in use, with their pods.
-fn claims(observed: &ObservedRaftCluster) -> impl Iterator<Item = (Option<&PodView>, &VolumeClaimView)> {
+fn claims(
+    observed: &ObservedRaftCluster,
+) -> impl Iterator<Item = (Option<&ObservedKubePod>, &ObservedVolumeClaim)> {
     let in_use = observed
         .claims
         .iter()
@@ -134,7 +136,7 @@ fn claims(observed: &ObservedRaftCluster) -> impl Iterator<Item = (Option<&PodVi
     in_use.map(|(node, claim)| (observed.pods.get(node), claim))
 }
 
-fn annotate(claim: &VolumeClaimView, home: &NamespacedRaftClusterName) -> Option<ReconcileStep> {
+fn annotate(claim: &ObservedVolumeClaim, home: &NamespacedRaftClusterName) -> Option<ReconcileStep> {
     (claim.home.as_ref() != Some(home)).then(|| ReconcileStep::AnnotateHome {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),

@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use super::ReconcilePlanProblem;
 use super::template::ChosenPodTemplate;
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::RaftCluster;
 use crate::resources::pod;
 use crate::resources::state_machine::ACCEPT_DROPPED;
@@ -17,7 +17,7 @@ use crate::resources::state_machine::ACCEPT_DROPPED;
 /// too, because that version does not know the fields of a newer one.
 pub(super) fn pause(chosen: &mut ChosenPodTemplate, cluster: &RaftCluster, observed: &ObservedRaftCluster) {
     let wanted = pod::revision(&chosen.template);
-    let is_updated = |pod: &PodView| pod.revision.as_deref() == wanted;
+    let is_updated = |pod: &ObservedKubePod| pod.revision.as_deref() == wanted;
     let Some((pod, fields)) = observed.dropped_values().find(|(pod, _)| is_updated(pod)) else {
         return;
     };
@@ -37,7 +37,7 @@ pub(super) fn pause(chosen: &mut ChosenPodTemplate, cluster: &RaftCluster, obser
 }
 
 /// Describes the lost values and the remedies.
-pub fn describe(cluster: &RaftCluster, pod: &PodView, fields: &[String]) -> String {
+pub fn describe(cluster: &RaftCluster, pod: &ObservedKubePod, fields: &[String]) -> String {
     let earlier = cluster
         .annotations()
         .get(ACCEPT_DROPPED)

@@ -9,7 +9,7 @@ use raftlog_proto::v1::NodeStatus;
 
 use super::DesiredRaftCluster;
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::VolumeClaimView;
+use crate::controller::view::claim::ObservedVolumeClaim;
 use crate::quantity::{self, bytes};
 
 /// A volume is expanded once this percentage of it is used. An event store may reject submissions from 75 percent on, as it keeps up to a
@@ -58,7 +58,7 @@ pub fn wanted_size(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftClus
 }
 
 /// The size after the next step, if the volume needs one and its last step is complete.
-fn next_bytes(claim: &VolumeClaimView, status: &NodeStatus) -> Option<u128> {
+fn next_bytes(claim: &ObservedVolumeClaim, status: &NodeStatus) -> Option<u128> {
     let capacity = claim.capacity_bytes().filter(|_| !claim.is_growing())?;
     let is_short = status.disk_full || member::disk_percent(status)? >= GROW_PERCENT;
     // A PVC may show its new capacity before the node measures it. The data then still fit into the capacity before that step.

@@ -10,8 +10,8 @@ use raftlog_health::RaftStatusView;
 use super::step::ReconcileStep;
 use super::{DesiredRaftCluster, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::{LostKubeNode, VolumeClaimView};
-use crate::controller::view::pod::PodView;
+use crate::controller::view::claim::{LostKubeNode, ObservedVolumeClaim};
+use crate::controller::view::pod::ObservedKubePod;
 
 /// A volume is never replaced sooner than this, because its Kubernetes node may only be restarting. This also holds for objects that were
 /// stored under another schema.
@@ -23,9 +23,9 @@ const OBSERVATION_GAP_MAX: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, Copy)]
 pub struct LostVolume<'a> {
     /// Its PVC.
-    pub claim: &'a VolumeClaimView,
+    pub claim: &'a ObservedVolumeClaim,
     /// Its pod.
-    pub pod: &'a PodView,
+    pub pod: &'a ObservedKubePod,
     /// The Kubernetes node that held it, if that is known.
     pub kube_node: Option<&'a LostKubeNode>,
     /// The time for which the volume has been lost, as Kubernetes reports it.

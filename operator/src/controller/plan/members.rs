@@ -12,7 +12,7 @@ use raftlog_proto::v1::{
 use super::step::ReconcileStep;
 use super::{DesiredRaftCluster, ReconcilePlanProblem, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::resources::names;
 use kube::ResourceExt as _;
 
@@ -119,7 +119,7 @@ struct MembershipPlanner<'a> {
 
 impl MembershipPlanner<'_> {
     /// Wanted pods whose nodes respond.
-    fn responding(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
+    fn responding(&self) -> impl Iterator<Item = (u32, &ObservedKubePod, &NodeStatus)> {
         let wanted = self.observed.pods.range(..=self.replicas);
         wanted
             .filter(|(_, pod)| !pod.deleting)
@@ -298,7 +298,7 @@ impl MembershipPlanner<'_> {
     }
 
     /// The pods whose member was removed from this cluster, and has learnt of it or had enough time to.
-    fn removed_members(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
+    fn removed_members(&self) -> impl Iterator<Item = (u32, &ObservedKubePod, &NodeStatus)> {
         let learns = (LEARNS_OF_REMOVAL + self.election_timeout_max * ELECTION_TIMEOUTS_TO_LEARN).as_secs();
         self.responding().filter(move |(_, pod, status)| {
             let had_time = u64::try_from(pod.age_seconds).is_ok_and(|age| age >= learns);

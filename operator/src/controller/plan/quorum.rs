@@ -6,7 +6,7 @@ use raftlog_health::{RaftStatusView, newest_configuration};
 
 use super::ReconcilePlanProblem;
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::controller::view::raft::hex;
 
 /// An election may take this long.
@@ -79,7 +79,7 @@ fn voters(observed: &ObservedRaftCluster) -> BTreeMap<u32, String> {
 }
 
 /// Why a voter is missing, if it is.
-fn missing_reason(pod: Option<&PodView>, member_id: &str) -> Option<String> {
+fn missing_reason(pod: Option<&ObservedKubePod>, member_id: &str) -> Option<String> {
     let Some(pod) = pod else {
         return Some("has no pod".into());
     };

@@ -3,7 +3,7 @@
 
 use super::DesiredRaftCluster;
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 
 /// Kubernetes resets the back-off of a container after this time without a crash.
 const BACK_OFF_SECONDS: i64 = 600;
@@ -17,7 +17,7 @@ pub(super) fn publish_unready(desired: &DesiredRaftCluster<'_>, observed: &Obser
 }
 
 /// Whether only the state machine keeps the pod from being ready, now or after its next crash.
-fn serves_unready(pod: &PodView) -> bool {
+fn serves_unready(pod: &ObservedKubePod) -> bool {
     let crashes = pod.state_machine.as_ref().is_some_and(|machine| {
         machine.restarts >= RESTARTS_MIN
             && machine

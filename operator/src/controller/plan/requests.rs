@@ -7,7 +7,7 @@ use super::step::ReconcileStep;
 use super::terminating::held_by_pod;
 use super::{DesiredRaftCluster, claims, growth};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::{LargestStorageRequest, VolumeClaimView};
+use crate::controller::view::claim::{LargestStorageRequest, ObservedVolumeClaim};
 use crate::quantity::bytes;
 
 /// The requests that have to change.
@@ -17,7 +17,7 @@ pub(super) fn changes(
     raft: &RaftStatusView<'_>,
 ) -> Vec<ReconcileStep> {
     let grown = growth::wanted_size(desired, observed);
-    let stays = |node, claim: &VolumeClaimView| {
+    let stays = |node, claim: &ObservedVolumeClaim| {
         claim.kept || !claims::is_unused(node, claim, desired, observed, raft)
     };
     let all = observed.claims.iter();
@@ -32,7 +32,11 @@ pub(super) fn changes(
         .collect()
 }
 
-fn next_request(claim: &VolumeClaimView, grown: &str, desired: &DesiredRaftCluster<'_>) -> Option<String> {
+fn next_request(
+    claim: &ObservedVolumeClaim,
+    grown: &str,
+    desired: &DesiredRaftCluster<'_>,
+) -> Option<String> {
     let requested = claim.requested_bytes()?;
     let limit = desired.size_limit();
     if claim.infeasible().is_some() && bytes(limit)? < requested {
@@ -63,7 +67,7 @@ pub fn node_without_claim(desired: &DesiredRaftCluster<'_>, observed: &ObservedR
 }
 
 /// Whether the PVC's request was lowered after the last change of the sizes in the spec.
-pub fn is_lowered(claim: &VolumeClaimView, desired: &DesiredRaftCluster<'_>) -> bool {
+pub fn is_lowered(claim: &ObservedVolumeClaim, desired: &DesiredRaftCluster<'_>) -> bool {
     largest(claim, desired).is_some_and(|largest| claim.requested_bytes() < bytes(&largest.request))
 }
 
@@ -85,7 +89,7 @@ pub(super) fn annotations(
         .collect()
 }
 
-fn largest(claim: &VolumeClaimView, desired: &DesiredRaftCluster<'_>) -> Option<LargestStorageRequest> {
+fn largest(claim: &ObservedVolumeClaim, desired: &DesiredRaftCluster<'_>) -> Option<LargestStorageRequest> {
     let storage = &desired.cluster.spec.storage;
     let earlier = match &claim.largest_request {
         Some(noted) if noted.size == storage.size && noted.max_size == storage.max_size => {

@@ -7,7 +7,7 @@ use raftlog_health::RaftStatusView;
 use super::step::ReconcileStep;
 use super::{DesiredRaftCluster, ReconcileRuleDecision, terminating};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::controller::view::restarts::{differs, keeps_failing};
 use crate::resources::disruption_budget;
 
@@ -63,7 +63,7 @@ pub(super) fn restart_non_voters(
 }
 
 /// Whether the pod responds and is old enough to have taken part in an election.
-fn had_time_to_elect(pod: &PodView) -> bool {
+fn had_time_to_elect(pod: &ObservedKubePod) -> bool {
     pod.node.is_some() && !pod.deleting && pod.age_seconds.unsigned_abs() >= ELECTION_SECONDS
 }
 
@@ -144,7 +144,7 @@ fn outdated<'a>(
     revision: Option<&str>,
     held: &[u32],
     observed: &'a ObservedRaftCluster,
-) -> impl DoubleEndedIterator<Item = (u32, &'a PodView)> + Clone {
+) -> impl DoubleEndedIterator<Item = (u32, &'a ObservedKubePod)> + Clone {
     let pods = observed
         .pods
         .iter()
@@ -154,7 +154,7 @@ fn outdated<'a>(
 }
 
 /// Why the pod restarts.
-fn cause(pod: &PodView, observed: &ObservedRaftCluster) -> &'static str {
+fn cause(pod: &ObservedKubePod, observed: &ObservedRaftCluster) -> &'static str {
     if observed.awaits_restart(pod) {
         "a restart was requested"
     } else {
@@ -170,7 +170,7 @@ fn deleted_voter(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> O
 
 /// Whether a restart of the pod may cost a vote. A node that the operator cannot reach may still respond to others: it counts as down
 /// only if the kubelet reports so as well.
-fn votes(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
+fn votes(node: u32, pod: &ObservedKubePod, raft: &RaftStatusView<'_>) -> bool {
     let responds = match &pod.node {
         Some(status) => status.cluster_id != 0,
         None => pod.started || pod.ready,
@@ -206,7 +206,7 @@ fn is_single(raft: &RaftStatusView<'_>) -> bool {
 /// Transfers leadership first. The successor is up to date already, unless the leader restarts early because its state machine fails. A
 /// member whose state differs would transfer leadership back.
 fn restart_leader(
-    pod: &PodView,
+    pod: &ObservedKubePod,
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
@@ -232,7 +232,7 @@ fn restart_leader(
     }
 }
 
-fn delete(pod: &PodView, why: &str) -> ReconcileRuleDecision {
+fn delete(pod: &ObservedKubePod, why: &str) -> ReconcileRuleDecision {
     ReconcileRuleDecision::Do(ReconcileStep::DeletePod {
         pod: pod.name.clone(),
         uid: pod.uid.clone(),
@@ -242,7 +242,7 @@ fn delete(pod: &PodView, why: &str) -> ReconcileRuleDecision {
 }
 
 fn evict(
-    pod: &PodView,
+    pod: &ObservedKubePod,
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
 ) -> ReconcileRuleDecision {

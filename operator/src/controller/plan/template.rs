@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{DesiredRaftCluster, ReconcilePlanProblem, tls};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::ClusterImages;
@@ -197,7 +197,7 @@ fn stuck<'a>(
     template: &Value,
     observed: &'a ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Option<(&'a PodView, String)> {
+) -> Option<(&'a ObservedKubePod, String)> {
     observed
         .pods
         .values()

@@ -4,14 +4,17 @@ use raftlog_health::RaftStatusView;
 
 use super::{DesiredRaftCluster, ReconcilePlanProblem, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::claim::VolumeClaimView;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::claim::ObservedVolumeClaim;
+use crate::controller::view::pod::ObservedKubePod;
 
 /// Reason: a PVC is in Terminating.
 pub const VOLUME_TERMINATING: &str = "VolumeTerminating";
 
 /// The PVC of a node and its pod, if only that pod keeps the PVC from being deleted.
-pub fn held_by_pod(node: u32, observed: &ObservedRaftCluster) -> Option<(&VolumeClaimView, &PodView)> {
+pub fn held_by_pod(
+    node: u32,
+    observed: &ObservedRaftCluster,
+) -> Option<(&ObservedVolumeClaim, &ObservedKubePod)> {
     let claim = observed.claims.get(&node)?;
     let pod = observed.pods.get(&node)?;
     let is_scheduled = pod.kube_node.is_some() || pod.node.is_some();
@@ -64,7 +67,7 @@ pub(super) fn problem(
 }
 
 /// Describes the danger to a volume that the cluster needs, and the remedy.
-pub fn warning(claim: &VolumeClaimView, pod: &PodView, raft: &RaftStatusView<'_>) -> String {
+pub fn warning(claim: &ObservedVolumeClaim, pod: &ObservedKubePod, raft: &RaftStatusView<'_>) -> String {
     let way_out = if raft.voters().count() == 1 {
         "set spec.replicas to 3, so that other members get the data, or "
     } else {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftlog_health::member;
 
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::status::{DiskStatus, MemberStatus, RaftClusterStatus};
 
 /// A volume counts as filling once this percentage of it is used.
@@ -16,8 +16,8 @@ const RECOVERED_PERCENT: i64 = 75;
 pub const DISK_FILLING: &str = "DiskFilling";
 
 /// The use of volumes by node number. A node that does not report it has that of the last status.
-pub fn disks(pods: &BTreeMap<u32, PodView>, last: &RaftClusterStatus) -> BTreeMap<u32, DiskStatus> {
-    let of_pod = |(node, pod): (&u32, &PodView)| {
+pub fn disks(pods: &BTreeMap<u32, ObservedKubePod>, last: &RaftClusterStatus) -> BTreeMap<u32, DiskStatus> {
+    let of_pod = |(node, pod): (&u32, &ObservedKubePod)| {
         let last = last_disk(&last.members, *node);
         let used = pod.node.as_ref().and_then(member::disk_percent).map(i64::from);
         let disk = used.map(|used_percent| {

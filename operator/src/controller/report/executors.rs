@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use super::condition::EXECUTOR_FAILING;
 use crate::controller::view::executor::{self, ExecutorFailureState, PodExecutorFailure};
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::status::{ExecutorFailureStatus, MemberStatus, RaftClusterStatus};
 
 /// A failure is reported after this time.
@@ -58,7 +58,7 @@ impl FailingExecutors {
     /// of the operator, pods report them only later.
     pub fn update(
         &mut self,
-        pods: &BTreeMap<u32, PodView>,
+        pods: &BTreeMap<u32, ObservedKubePod>,
         last_status: &RaftClusterStatus,
         now: Instant,
         clock: Timestamp,
@@ -88,7 +88,7 @@ impl FailingExecutors {
     fn failed(
         &mut self,
         node: u32,
-        pod: &PodView,
+        pod: &ObservedKubePod,
         failure: PodExecutorFailure,
         last_members: &[MemberStatus],
         now: Instant,
@@ -117,7 +117,7 @@ impl FailingExecutors {
         self.by_node.insert(node, failing);
     }
 
-    fn did_not_fail(&mut self, node: u32, pod: &PodView, now: Instant) {
+    fn did_not_fail(&mut self, node: u32, pod: &ObservedKubePod, now: Instant) {
         let Some(failing) = self.by_node.get_mut(&node) else {
             return;
         };
@@ -139,7 +139,7 @@ fn reports_failure(status: &RaftClusterStatus) -> bool {
 }
 
 /// The failure that a member's status reports.
-fn restore(member: &MemberStatus, pod: &PodView, now: Instant) -> Option<(u32, FailingExecutor)> {
+fn restore(member: &MemberStatus, pod: &ObservedKubePod, now: Instant) -> Option<(u32, FailingExecutor)> {
     let executor = member.executor.as_ref()?;
     let failure = executor.failure.as_ref()?;
     let state = if executor.stopped {

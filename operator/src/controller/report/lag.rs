@@ -6,7 +6,7 @@ use std::time::Instant;
 use raftlog_health::member;
 
 use super::debounce::StateDebouncer;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 
 /// A replicator lags if it is more operations behind than this, or if its node finds it too slow.
 pub const LAG_OPERATIONS: u64 = 1_000;
@@ -19,7 +19,7 @@ pub struct ExecutionLagTracker {
 
 impl ExecutionLagTracker {
     /// The name of a pod whose replicator has lagged for a while.
-    pub fn update<'a>(&mut self, pods: &'a BTreeMap<u32, PodView>, now: Instant) -> Option<&'a str> {
+    pub fn update<'a>(&mut self, pods: &'a BTreeMap<u32, ObservedKubePod>, now: Instant) -> Option<&'a str> {
         let behind = pods.iter().filter(|(_, pod)| is_behind(pod, pods));
         let node = self.debounce.update(behind.map(|(node, _)| *node), now)?;
         pods.get(node).map(|pod| pod.name.as_str())
@@ -28,7 +28,7 @@ impl ExecutionLagTracker {
 
 /// Whether the replicator of a pod lags. While the leader's replicator does not report, the other replicators are judged by the operations
 /// that wait at them, even if they leave execution to the leader's.
-fn is_behind(pod: &PodView, all: &BTreeMap<u32, PodView>) -> bool {
+fn is_behind(pod: &ObservedKubePod, all: &BTreeMap<u32, ObservedKubePod>) -> bool {
     let mut statuses = all.values().filter_map(|pod| pod.node.as_ref());
     let has_leaders_word =
         statuses.any(|status| member::leads(status) && member::replicator(status).is_some());

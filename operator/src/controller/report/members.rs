@@ -6,7 +6,7 @@ use raftlog_proto::v1::{Member, NodeStatus, Role};
 use super::conditions::ClusterStatusContext;
 use super::executors::FailingExecutor;
 use crate::controller::view::executor::ExecutorFailureState;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::controller::view::raft::hex;
 use crate::crd::status::{ExecutorState, MemberStatus};
 
@@ -42,7 +42,7 @@ fn current(context: &ClusterStatusContext<'_>, member: &Member) -> MemberStatus 
         role: status.map_or("unknown", role).to_owned(),
         voter: member.voter,
         match_index: index(context.raft.match_log_index(member.member_id)),
-        ready: pod.is_some_and(PodView::is_ready),
+        ready: pod.is_some_and(ObservedKubePod::is_ready),
         applied_index: status
             .and_then(|status| status.replicator.as_ref())
             .map(|replicator| index(replicator.executed_index)),
@@ -54,7 +54,7 @@ fn current(context: &ClusterStatusContext<'_>, member: &Member) -> MemberStatus 
 
 /// A member of the last status in the present state of its pod.
 pub(super) fn remembered(
-    pod: Option<&PodView>,
+    pod: Option<&ObservedKubePod>,
     failing: Option<&FailingExecutor>,
     member: &MemberStatus,
 ) -> MemberStatus {
@@ -62,7 +62,7 @@ pub(super) fn remembered(
     let same = status.filter(|status| hex(status.member_id) == member.member_id);
     MemberStatus {
         role: same.map_or("unknown", role).to_owned(),
-        ready: same.is_some() && pod.is_some_and(PodView::is_ready),
+        ready: same.is_some() && pod.is_some_and(ObservedKubePod::is_ready),
         executor: executor(None, failing),
         ..member.clone()
     }
@@ -70,7 +70,7 @@ pub(super) fn remembered(
 
 /// The state of a pod's executor, if its replicator or its container reports it. A reported failure stays in the status: a
 /// restarted operator reads it there.
-fn executor(pod: Option<&PodView>, failing: Option<&FailingExecutor>) -> Option<ExecutorState> {
+fn executor(pod: Option<&ObservedKubePod>, failing: Option<&FailingExecutor>) -> Option<ExecutorState> {
     let current = pod.and_then(|pod| member::executor(pod.node.as_ref()?));
     let failing = failing.filter(|failing| failing.fails || failing.reported);
     let failure = failing.map(FailingExecutor::status);

@@ -9,7 +9,7 @@ use raftlog_health::RaftStatusView;
 use super::conditions::degraded::NODE_MISSING;
 use crate::controller::plan::DesiredRaftCluster;
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::pod::revision;
 
@@ -83,7 +83,7 @@ impl MissingNodeTracker {
 
 /// Whether the node counts as running. A new member may take long to receive the log, and no node is ready without a leader, which is
 /// reported by itself. The operator may be unable to connect to a node that the kubelet and the leader reach.
-fn runs(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
+fn runs(node: u32, pod: &ObservedKubePod, raft: &RaftStatusView<'_>) -> bool {
     if let Some(status) = &pod.node {
         let votes = raft.member(status.member_id).is_some_and(|member| member.voter);
         return status.ready || !votes;
@@ -96,7 +96,7 @@ fn runs(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
 }
 
 /// Whether the pod stops within its grace period, or has just been created.
-fn restarts(pod: &PodView) -> bool {
+fn restarts(pod: &ObservedKubePod) -> bool {
     if pod.deleting {
         return pod.overdue_seconds == 0;
     }

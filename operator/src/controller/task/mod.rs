@@ -34,7 +34,7 @@ use super::rollout_lock::RolloutLock;
 use super::supervisor::ResourceController;
 use super::view::ObservedRaftCluster;
 use super::view::observer::RaftClusterObserver;
-use super::view::pod::PodView;
+use super::view::pod::ObservedKubePod;
 use super::view::raft::raft_of;
 use super::view::results::{DivergenceCheckLimiter, DivergenceMonitor};
 use crate::crd::RaftCluster;
@@ -283,7 +283,7 @@ impl ClusterReconciler {
             && observed.lost_fields().is_none();
         observed.certificates = self.maintain_certificates(&desired, &observed, may_write).await;
         self.observe_files(cluster, &mut observed);
-        let is_pending = |pod: &PodView| pod.node.is_none() && !pod.unreachable;
+        let is_pending = |pod: &ObservedKubePod| pod.node.is_none() && !pod.unreachable;
         let is_unasked = observed
             .access
             .values()

@@ -46,7 +46,7 @@ pub struct LostKubeNode {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 // The booleans are independent facts, so no enum could replace them.
 #[allow(clippy::struct_excessive_bools)]
-pub struct VolumeClaimView {
+pub struct ObservedVolumeClaim {
     /// Its name.
     pub name: String,
     /// Its UID.
@@ -89,7 +89,7 @@ pub struct VolumeClaimView {
     pub deleting_seconds: i64,
 }
 
-impl VolumeClaimView {
+impl ObservedVolumeClaim {
     /// The view of an API object.
     pub fn new(claim: &PersistentVolumeClaim, now: Timestamp) -> Self {
         let spec = claim.spec.as_ref();

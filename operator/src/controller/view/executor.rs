@@ -3,7 +3,7 @@
 use raftlog_health::member;
 use raftlog_proto::v1::NodeStatus;
 
-use super::pod::PodView;
+use super::pod::ObservedKubePod;
 use crate::text::excerpt;
 
 /// The state of an executor that fails.
@@ -33,7 +33,7 @@ pub struct PodExecutorFailure {
 }
 
 /// The failure of the pod's executor, if it fails.
-pub fn failure(pod: &PodView) -> Option<PodExecutorFailure> {
+pub fn failure(pod: &ObservedKubePod) -> Option<PodExecutorFailure> {
     if pod.deleting {
         return None;
     }
@@ -79,7 +79,7 @@ pub fn failure(pod: &PodView) -> Option<PodExecutorFailure> {
 }
 
 /// Whether the pod's replicator is connected and its state machine, if any, is ready.
-pub fn can_execute(pod: &PodView) -> bool {
+pub fn can_execute(pod: &ObservedKubePod) -> bool {
     let connected = pod.node.as_ref().and_then(member::replicator).is_some();
     connected && !pod.deleting && pod.state_machine.as_ref().is_none_or(|machine| machine.ready)
 }

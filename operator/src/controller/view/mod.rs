@@ -21,12 +21,12 @@ use std::collections::BTreeMap;
 
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use self::claim::{VolumeClaimView, VolumeGrowthRejection};
+use self::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
 use self::memory::OomKill;
-use self::pod::PodView;
+use self::pod::ObservedKubePod;
 use self::restarts::PodRestartProgress;
 use self::results::DivergenceCheckReport;
-use self::stateful_set::StatefulSetView;
+use self::stateful_set::ObservedStatefulSet;
 use self::tls::ClusterCertificates;
 use crate::controller::observe::access::AccessRulesRolloutState;
 use crate::controller::observe::archiver::ObservedArchiveState;
@@ -41,13 +41,13 @@ use crate::resources::record::OperatorClusterRecord;
 #[derive(Debug, Clone, Default)]
 pub struct ObservedRaftCluster {
     /// The StatefulSet, if it exists.
-    pub stateful_set: Option<StatefulSetView>,
+    pub stateful_set: Option<ObservedStatefulSet>,
     /// Pods by node number.
-    pub pods: BTreeMap<u32, PodView>,
+    pub pods: BTreeMap<u32, ObservedKubePod>,
     /// The containers in any of its pods that were killed for lack of memory, the latest first.
     pub oom_kills: Vec<OomKill>,
     /// PVCs by node number.
-    pub claims: BTreeMap<u32, VolumeClaimView>,
+    pub claims: BTreeMap<u32, ObservedVolumeClaim>,
     /// The content of the record's ConfigMap; the default content before it exists.
     pub record: OperatorClusterRecord,
     /// The record of the spec's fields, brought up to date; none if there never was anything to remember.
@@ -90,7 +90,7 @@ pub struct ObservedRaftCluster {
 
 impl ObservedRaftCluster {
     /// The pods whose nodes respond, with their statuses.
-    pub fn responding(&self) -> impl Iterator<Item = (&PodView, &NodeStatus)> + Clone {
+    pub fn responding(&self) -> impl Iterator<Item = (&ObservedKubePod, &NodeStatus)> + Clone {
         self.pods
             .values()
             .filter_map(|pod| Some((pod, pod.node.as_ref()?)))
@@ -123,7 +123,7 @@ impl ObservedRaftCluster {
 
     /// Whether the pod is older than the latest `kubectl rollout restart`, except for requests that earlier versions of the operator
     /// ignored.
-    pub fn awaits_restart(&self, pod: &PodView) -> bool {
+    pub fn awaits_restart(&self, pod: &ObservedKubePod) -> bool {
         let set = self.stateful_set.as_ref();
         let requested = set.and_then(|set| set.restarted_at.as_ref());
         let ignored = self.record.ignored_restart.as_ref();

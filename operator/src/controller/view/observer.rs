@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::ObservedRaftCluster;
-use super::claim::{LostKubeNode, VolumeClaimView};
+use super::claim::{LostKubeNode, ObservedVolumeClaim};
 use super::container::seconds_since;
 use super::memory::OomKill;
-use super::pod::PodView;
-use super::stateful_set::StatefulSetView;
+use super::pod::ObservedKubePod;
+use super::stateful_set::ObservedStatefulSet;
 use crate::api::call;
 use crate::controller::observe::cache::KubeObjectCache;
 use crate::controller::observe::dialer::PodDialer;
@@ -106,7 +106,7 @@ impl RaftClusterObserver {
             .as_ref()
             .and_then(|set| set.pointer("/metadata/uid")?.as_str());
         let mut observed = ObservedRaftCluster {
-            stateful_set: set.as_ref().map(StatefulSetView::new),
+            stateful_set: set.as_ref().map(ObservedStatefulSet::new),
             last_status: last_status.into(),
             removed_member_restarts: self.removed_member_restarts.clone(),
             ..ObservedRaftCluster::default()
@@ -186,7 +186,7 @@ impl RaftClusterObserver {
         let ip = status.and_then(|status| status.pod_ip.clone());
         self.nodes.follow(node, uid.as_deref().zip(ip.as_deref()));
         if let Some(pod) = pod {
-            let view = PodView::new(&pod, self.nodes.report(node), now);
+            let view = ObservedKubePod::new(&pod, self.nodes.report(node), now);
             observed.pods.insert(node, view);
         }
     }
@@ -202,7 +202,7 @@ impl RaftClusterObserver {
         let Some(claim) = self.cache.claim(&self.key.namespace, &name) else {
             return;
         };
-        let view = VolumeClaimView::new(&claim, now);
+        let view = ObservedVolumeClaim::new(&claim, now);
         let has_deleted_owner = view.owners.iter().any(|(kind, uid)| match kind.as_str() {
             "StatefulSet" => Some(uid.as_str()) != set_uid,
             "RaftCluster" => *uid != self.owner,

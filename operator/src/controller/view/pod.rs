@@ -26,7 +26,7 @@ const CORDON: &str = "were unschedulable";
 #[derive(Debug, Clone, Default, PartialEq)]
 // The booleans are independent facts, so no enum could replace them.
 #[allow(clippy::struct_excessive_bools)]
-pub struct PodView {
+pub struct ObservedKubePod {
     /// Its name.
     pub name: String,
     /// Its UID.
@@ -77,7 +77,7 @@ pub struct PodView {
     pub unreachable: bool,
 }
 
-impl PodView {
+impl ObservedKubePod {
     /// The view of an API object and of its node's latest report.
     pub fn new(pod: &Pod, report: LatestNodeStatusReport, now: Timestamp) -> Self {
         let created = pod.metadata.creation_timestamp.as_ref();
@@ -251,9 +251,9 @@ mod tests {
     use super::*;
     use crate::resources::tests::from_yaml;
 
-    fn pod(yaml: &str) -> PodView {
+    fn pod(yaml: &str) -> ObservedKubePod {
         let pod: Pod = from_yaml(yaml);
-        PodView::new(
+        ObservedKubePod::new(
             &pod,
             LatestNodeStatusReport::Pending,
             Timestamp::from_second(1_000_000_100).unwrap(),
@@ -300,12 +300,12 @@ mod tests {
             (1_000, 5, false, false, false),
             (29, 29, false, true, false),
         ] {
-            let pod = PodView {
+            let pod = ObservedKubePod {
                 ready,
                 age_seconds,
                 unready_seconds,
                 unreachable,
-                ..PodView::default()
+                ..ObservedKubePod::default()
             };
             assert_eq!(pod.is_down(), expected, "{pod:?}");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_health::{LivenessEvidence, NodeObservation, RaftStatusView};
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use super::pod::PodView;
+use super::pod::ObservedKubePod;
 
 /// An ID as 16 hex digits, the form that messages and API objects use.
 pub fn hex(id: u64) -> String {
@@ -14,7 +14,7 @@ pub fn hex(id: u64) -> String {
 }
 
 /// The leader's view of the cluster. A member is live if it responded to the leader within `timeout`.
-pub fn raft_of(pods: &BTreeMap<u32, PodView>, timeout: Duration) -> RaftStatusView<'_> {
+pub fn raft_of(pods: &BTreeMap<u32, ObservedKubePod>, timeout: Duration) -> RaftStatusView<'_> {
     let statuses = pods
         .iter()
         .filter_map(|(node, pod)| Some((*node, pod.node.as_ref()?)));
@@ -23,7 +23,10 @@ pub fn raft_of(pods: &BTreeMap<u32, PodView>, timeout: Duration) -> RaftStatusVi
 
 /// The nodes that respond, of the leader's cluster if there is a leader, and the other voters that run: the leader or the kubelet reaches
 /// them, or they are about to be formed.
-pub fn observations(pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Vec<NodeObservation> {
+pub fn observations(
+    pods: &BTreeMap<u32, ObservedKubePod>,
+    raft: &RaftStatusView<'_>,
+) -> Vec<NodeObservation> {
     let is_own = |status: &&NodeStatus| {
         raft.leader
             .is_none_or(|(_, leader)| leader.cluster_id == status.cluster_id)

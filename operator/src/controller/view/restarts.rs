@@ -4,7 +4,7 @@
 use raftlog_health::member::{self, ExecutorLag};
 
 use super::ObservedRaftCluster;
-use super::pod::PodView;
+use super::pod::ObservedKubePod;
 
 /// A state machine counts as failing after this many attempts, which take a replicator 10 to 15 seconds. After fewer, it may only be
 /// restarting.
@@ -33,7 +33,7 @@ pub enum FirstDivergenceCheckState {
 }
 
 /// Whether the pod's state machine is connected, does not fail, and has executed the operations up to that index.
-pub fn has_executed(pod: &PodView, index: u64) -> bool {
+pub fn has_executed(pod: &ObservedKubePod, index: u64) -> bool {
     pod.node.as_ref().is_some_and(|status| {
         member::executor(status).is_some_and(|executor| executor.connected && executor.failure.is_none())
             && member::executed_index(status).is_some_and(|executed| executed >= index)
@@ -41,7 +41,7 @@ pub fn has_executed(pod: &PodView, index: u64) -> bool {
 }
 
 /// Whether the pod's state machine has been of no use for a while, so that a restart loses nothing.
-pub fn keeps_failing(pod: &PodView) -> bool {
+pub fn keeps_failing(pod: &ObservedKubePod) -> bool {
     let status = pod.node.as_ref().filter(|_| pod.state_machine.is_some());
     status.is_some_and(|status| {
         let failure = member::executor(status).and_then(|executor| executor.failure.as_ref());
@@ -51,7 +51,7 @@ pub fn keeps_failing(pod: &PodView) -> bool {
 }
 
 /// Whether the pod's state is known to be wrong.
-pub fn differs(pod: &PodView) -> bool {
+pub fn differs(pod: &ObservedKubePod) -> bool {
     pod.node.as_ref().is_some_and(|status| {
         !member::dropped_fields(status).is_empty()
             || member::minority_result(status)
@@ -78,25 +78,25 @@ impl ObservedRaftCluster {
     }
 
     /// A pod whose state machine has applied an operation again with another result, and that operation.
-    pub fn changed_result(&self) -> Option<(&PodView, u64)> {
+    pub fn changed_result(&self) -> Option<(&ObservedKubePod, u64)> {
         self.responding()
             .find_map(|(pod, status)| Some((pod, member::changed_result(status)?)))
     }
 
     /// A pod whose node has found its state machine in the minority, and the operation.
-    pub fn minority_result(&self) -> Option<(&PodView, u64)> {
+    pub fn minority_result(&self) -> Option<(&ObservedKubePod, u64)> {
         self.responding()
             .find_map(|(pod, status)| Some((pod, member::minority_result(status)?)))
     }
 
     /// A pod whose state machine emits other outputs than the log has, and the first such operation.
-    pub fn differing_output(&self) -> Option<(&PodView, u64)> {
+    pub fn differing_output(&self) -> Option<(&ObservedKubePod, u64)> {
         self.responding()
             .find_map(|(pod, status)| Some((pod, member::differing_output(status)?)))
     }
 
     /// The pods whose state machines have dropped stored values, each with the fields.
-    pub fn dropped_values(&self) -> impl Iterator<Item = (&PodView, &[String])> {
+    pub fn dropped_values(&self) -> impl Iterator<Item = (&ObservedKubePod, &[String])> {
         let reports = self
             .responding()
             .map(|(pod, status)| (pod, member::dropped_fields(status)));

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::pod::PodView;
+use super::pod::ObservedKubePod;
 use super::restarts::{FirstDivergenceCheckState, PodRestartProgress, has_executed};
 use crate::controller::observe::dialer::PodDialer;
 use crate::resources::names::REPLICATOR_PORT;
@@ -102,7 +102,7 @@ impl DivergenceMonitor {
     /// Starts a comparison if it is due; returns the latest that has ended.
     pub fn update(
         &mut self,
-        pods: &BTreeMap<u32, PodView>,
+        pods: &BTreeMap<u32, ObservedKubePod>,
         raft: &RaftStatusView<'_>,
         now: Instant,
     ) -> Option<DivergenceCheckReport> {
@@ -137,7 +137,7 @@ impl DivergenceMonitor {
     }
 
     /// Notes new pods; whether a comparison has to begin now, because a state machine has caught up.
-    fn follow_restarts(&mut self, pods: &BTreeMap<u32, PodView>) -> bool {
+    fn follow_restarts(&mut self, pods: &BTreeMap<u32, ObservedKubePod>) -> bool {
         let statuses = pods.values().filter_map(|pod| pod.node.as_ref());
         let commit_index = statuses.map(|status| status.commit_index).max().unwrap_or(0);
         self.restarts
@@ -174,7 +174,7 @@ impl DivergenceMonitor {
     /// compare with.
     fn next_request(
         &mut self,
-        pods: &BTreeMap<u32, PodView>,
+        pods: &BTreeMap<u32, ObservedKubePod>,
         raft: &RaftStatusView<'_>,
     ) -> Option<DivergenceCheckRequest> {
         let (_, leader) = raft.leader?;

@@ -24,7 +24,7 @@ const SPEC: &str = "spec";
 
 /// A StatefulSet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct StatefulSetView {
+pub struct ObservedStatefulSet {
     /// Its UID.
     pub uid: String,
     /// Whether it is being deleted.
@@ -49,7 +49,7 @@ pub struct StatefulSetView {
     pub origin: PodTemplateOrigin,
 }
 
-impl StatefulSetView {
+impl ObservedStatefulSet {
     /// The view of an API object.
     pub fn new(body: &Value) -> Self {
         let replicas = body.pointer("/spec/replicas").and_then(Value::as_u64);

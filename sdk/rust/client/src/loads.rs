@@ -61,7 +61,7 @@ pub(crate) struct SubjectReadBatcher {
 #[derive(Debug, Default)]
 struct SubjectReadBatcherState {
     /// The queue of the latest batch. Its task owns the other end, so no load waits for a task whose runtime has ended.
-    queue: Option<mpsc::Sender<QueuedLoad>>,
+    queue: Option<mpsc::Sender<QueuedSubjectRead>>,
     queued_bytes: usize,
     /// The identity with which that batch is sent.
     identity: CallCredentials,
@@ -69,7 +69,7 @@ struct SubjectReadBatcherState {
 }
 
 #[derive(Debug)]
-struct QueuedLoad {
+struct QueuedSubjectRead {
     read: ReadRequest,
     caller: oneshot::Sender<BatchedSubjectReadOutcome>,
 }
@@ -99,7 +99,7 @@ impl SubjectReadBatcher {
             self.call(connection, vec![read]).await.pop()
         } else {
             let (caller, outcome) = oneshot::channel();
-            self.enqueue(connection, QueuedLoad { read, caller }, bytes);
+            self.enqueue(connection, QueuedSubjectRead { read, caller }, bytes);
             outcome.await.ok()
         };
         outcome.unwrap_or(BatchedSubjectReadOutcome::NeedsStream)
@@ -110,7 +110,7 @@ impl SubjectReadBatcher {
     }
 
     /// Adds a load to the latest batch, or to a new one if that is full or closed, or has an outdated token.
-    fn enqueue(&self, connection: &GrpcConnection, mut load: QueuedLoad, bytes: usize) {
+    fn enqueue(&self, connection: &GrpcConnection, mut load: QueuedSubjectRead, bytes: usize) {
         let mut state = self.lock();
         state.queued_bytes += bytes;
         if state.queued_bytes <= BATCH_SUBJECT_BYTES_MAX
@@ -163,7 +163,11 @@ impl SubjectReadBatcher {
 }
 
 /// Waits for the turn of a batch, and makes its call. The call is cancelled when no caller waits for it.
-async fn send_batch(connection: GrpcConnection, first: QueuedLoad, mut others: mpsc::Receiver<QueuedLoad>) {
+async fn send_batch(
+    connection: GrpcConnection,
+    first: QueuedSubjectRead,
+    mut others: mpsc::Receiver<QueuedSubjectRead>,
+) {
     let batcher = connection.loads();
     let _slot = tokio::time::timeout(BATCH_WAIT_MAX, batcher.slots.acquire()).await;
     others.close();

@@ -50,7 +50,7 @@ use callers::SimBatchingClient;
 use consumers::SimClusterConsumers;
 use copies::SimPendingHistoryCopies;
 pub use measuring::CommitLatencyWorkload;
-pub(crate) use parking::SimDeadLetterExecutor;
+pub(crate) use parking::SimParkingExecutor;
 pub(crate) use processes::PodProcessKind;
 use recovery::SurvivingNodeDisk;
 use stale_leader::StaleLeaderFault;
@@ -450,7 +450,7 @@ impl SimCluster {
             && !pod
                 .parking_executor
                 .as_ref()
-                .is_some_and(SimDeadLetterExecutor::has_parked)
+                .is_some_and(SimParkingExecutor::has_parked)
             && pod.replicator.as_ref().is_some_and(|replicator| {
                 let progress = replicator.progress();
                 progress.executed_index == operations && progress.durable_executed_index == operations

@@ -22,7 +22,7 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use super::{SimCluster, violation};
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
-use crate::parking::DeadLetterInvariantChecker;
+use crate::parking::ParkingInvariantChecker;
 use crate::violation::check_invariant;
 
 /// An executor parks no more than this many operations.
@@ -32,7 +32,7 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// An executor, from its takeover until it is revoked or killed.
 #[derive(Debug, Default)]
-pub(crate) struct SimDeadLetterExecutor {
+pub(crate) struct SimParkingExecutor {
     /// Identifies its timer.
     number: u64,
     term: Option<Term>,
@@ -45,14 +45,14 @@ pub(crate) struct SimDeadLetterExecutor {
     drops: BTreeMap<ExecutorCommandId, OperationIndex>,
 }
 
-impl SimDeadLetterExecutor {
+impl SimParkingExecutor {
     pub(super) fn has_parked(&self) -> bool {
         !self.parked.is_empty()
     }
 }
 
 impl SimCluster {
-    fn parking_checker(&mut self, number: NodeNumber) -> &mut DeadLetterInvariantChecker {
+    fn parking_checker(&mut self, number: NodeNumber) -> &mut ParkingInvariantChecker {
         let owner = if self.options.execute_on_leader { 0 } else { number };
         self.parking_checkers.entry(owner).or_default()
     }
@@ -132,13 +132,13 @@ impl SimCluster {
         if !parked.is_empty() {
             self.count(CoveragePoint::ParkedTakenOver);
         }
-        self.pod(number).parking_executor = Some(SimDeadLetterExecutor {
+        self.pod(number).parking_executor = Some(SimParkingExecutor {
             number: self.events,
             term,
             passed: parked.iter().copied().chain(takeover.settled).collect(),
             parked,
             may_park: takeover.may_park,
-            ..SimDeadLetterExecutor::default()
+            ..SimParkingExecutor::default()
         });
         self.process_parked_soon(number, self.events);
     }

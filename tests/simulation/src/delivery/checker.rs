@@ -12,7 +12,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
 use super::scenario::{BATCH_LIMIT, DeliverySimScenario, PoisonMessageKind};
-use super::store::{SimDeadLetterState, SimDeadLetterStore};
+use super::store::{SimParkingState, SimParkingStore};
 use crate::violation::{InvariantResult, check_invariant};
 
 #[derive(Debug)]
@@ -95,7 +95,7 @@ impl<'a> DeliveryChecker<'a> {
         }
     }
 
-    pub(super) fn crashed(&mut self, state: &SimDeadLetterState) {
+    pub(super) fn crashed(&mut self, state: &SimParkingState) {
         self.incarnation = ObservedDeliveryScheduler::default();
         let alone = state.parked.values().filter(|entry| entry.subject.is_empty());
         self.incarnation.alone.extend(alone.map(|entry| entry.index));
@@ -131,7 +131,7 @@ impl<'a> DeliveryChecker<'a> {
         now: MonotonicTime,
         id: DeliveryAttemptId,
         operations: &[LogOperation],
-        state: &SimDeadLetterState,
+        state: &SimParkingState,
     ) -> InvariantResult {
         let config = &self.scenario.config;
         let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
@@ -203,7 +203,7 @@ impl<'a> DeliveryChecker<'a> {
     pub(super) fn depends_on_durable(
         &self,
         operations: &[LogOperation],
-        store: &SimDeadLetterStore,
+        store: &SimParkingStore,
     ) -> InvariantResult {
         let config = &self.scenario.config;
         // Nothing waits for the skips of the policy.
@@ -292,7 +292,7 @@ impl<'a> DeliveryChecker<'a> {
     pub(super) fn report(
         &mut self,
         report: &DeliveryProgressReport,
-        state: &SimDeadLetterState,
+        state: &SimParkingState,
     ) -> InvariantResult {
         let mut executed: Vec<_> = report.results.iter().map(|(index, _)| *index).collect();
         for change in &report.changes {

@@ -26,7 +26,7 @@ use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 use checker::DeliveryChecker;
 use endpoint::SimDeliveryEndpoint;
 use scenario::{BATCH_LIMIT, DeliverySimScenario, FAULTS_END};
-use store::SimDeadLetterStore;
+use store::SimParkingStore;
 
 /// A run costs little compared to that of a cluster.
 const RUNS_PER_SEED: u64 = 4;
@@ -84,7 +84,7 @@ struct DeliverySimRun<'a> {
     commit: OperationIndex,
     /// The last operation that the scheduler has got.
     last_dispatched: OperationIndex,
-    store: SimDeadLetterStore,
+    store: SimParkingStore,
     checker: DeliveryChecker<'a>,
     prints_trace: bool,
 }
@@ -106,7 +106,7 @@ impl<'a> DeliverySimRun<'a> {
             commands: 0,
             commit: OperationIndex(0),
             last_dispatched: OperationIndex(0),
-            store: SimDeadLetterStore::default(),
+            store: SimParkingStore::default(),
             checker: DeliveryChecker::new(scenario),
             prints_trace: prints_story,
         };

@@ -8,7 +8,7 @@ use raftlog_executors::scheduler::{
 use raftlog_raft::ids::OperationIndex;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct SimDeadLetterState {
+pub(super) struct SimParkingState {
     pub(super) executed: OperationIndex,
     pub(super) parked: BTreeMap<OperationIndex, ParkedOperationMetadata>,
     /// Dropped or skipped.
@@ -16,16 +16,16 @@ pub(super) struct SimDeadLetterState {
 }
 
 #[derive(Debug)]
-enum SimDeadLetterRecord {
+enum SimParkingRecord {
     Change(Box<SchedulerParkingChange>),
     Executed(OperationIndex),
 }
 
-impl SimDeadLetterState {
-    fn apply(&mut self, record: &SimDeadLetterRecord) {
+impl SimParkingState {
+    fn apply(&mut self, record: &SimParkingRecord) {
         let change = match record {
-            SimDeadLetterRecord::Executed(executed) => return self.executed = *executed,
-            SimDeadLetterRecord::Change(change) => &**change,
+            SimParkingRecord::Executed(executed) => return self.executed = *executed,
+            SimParkingRecord::Change(change) => &**change,
         };
         match change {
             SchedulerParkingChange::Parked { operation, status } => {
@@ -58,19 +58,19 @@ impl SimDeadLetterState {
 
 /// A crash or a failover keeps any prefix of what was reported since the last sync.
 #[derive(Debug, Default)]
-pub(super) struct SimDeadLetterStore {
-    pub(super) current: SimDeadLetterState,
-    pub(super) durable: SimDeadLetterState,
-    unsynced: VecDeque<SimDeadLetterRecord>,
+pub(super) struct SimParkingStore {
+    pub(super) current: SimParkingState,
+    pub(super) durable: SimParkingState,
+    unsynced: VecDeque<SimParkingRecord>,
 }
 
-impl SimDeadLetterStore {
+impl SimParkingStore {
     pub(super) fn take(&mut self, report: DeliveryProgressReport) {
         let changes = report
             .changes
             .into_iter()
-            .map(|change| SimDeadLetterRecord::Change(Box::new(change)));
-        for record in changes.chain(report.executed.map(SimDeadLetterRecord::Executed)) {
+            .map(|change| SimParkingRecord::Change(Box::new(change)));
+        for record in changes.chain(report.executed.map(SimParkingRecord::Executed)) {
             self.current.apply(&record);
             self.unsynced.push_back(record);
         }

@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_client::Options;
 use raftlog_load::{
-    LoadOutcome, LoadTestConnection, LoadTestTimeSpan, closed,
+    LoadTestConnection, LoadTestResult, LoadTestTimeSpan, closed,
     floor::{self, CommitLatencyFloor},
     latency::LatencyQuantiles,
     streamed,
@@ -136,7 +136,7 @@ async fn measure(
     common: &CommandContext,
     arguments: &BenchArgs,
     tick: impl FnMut(Duration),
-) -> Result<LoadOutcome, CliError> {
+) -> Result<LoadTestResult, CliError> {
     let operation = Bytes::from(vec![b'x'; arguments.size]);
     if arguments.shared {
         let client = common.client(Options::default())?;
@@ -164,7 +164,7 @@ async fn measure(
     Ok(closed::run(&connections, connections.len(), &operation, span, tick).await)
 }
 
-fn report(arguments: &BenchArgs, outcome: &LoadOutcome, floor: CommitLatencyFloor) -> BenchReport {
+fn report(arguments: &BenchArgs, outcome: &LoadTestResult, floor: CommitLatencyFloor) -> BenchReport {
     let operations = outcome.acknowledged;
     let seconds = arguments.duration.as_secs_f64();
     let latency = outcome.latencies.summary();
@@ -272,7 +272,7 @@ mod tests {
             majority_sync: 250.0,
             sum: 450.0,
         };
-        let outcome = LoadOutcome {
+        let outcome = LoadTestResult {
             latencies,
             acknowledged: 5000,
             errors: 0,

@@ -9,7 +9,7 @@ use raftlog_net::address;
 use raftlog_raft::ids::NodeNumber;
 
 use crate::config::{ExecutionConfig, ExecutorPlacement};
-use crate::runtime::flags::{ExecMode, ExecutorFlags};
+use crate::runtime::flags::{ExecutorFlags, SubprocessInputMode};
 use crate::scheduler::{self, ExecutorRetryPolicy, OnFailure};
 use crate::snapshot_header::ExecutorKind;
 
@@ -38,7 +38,7 @@ pub enum ExecutorConfig {
     /// Runs a command.
     Exec {
         /// How it receives operations.
-        mode: ExecMode,
+        mode: SubprocessInputMode,
         /// The command.
         command: CommandLine,
         /// Attempts and retries.
@@ -147,7 +147,7 @@ fn delivery_config(flags: &ExecutorFlags) -> anyhow::Result<DeliveryExecutorConf
     }
     if flags.batch.is_some()
         && flags.executor == ExecutorKind::Exec
-        && flags.exec_mode != Some(ExecMode::Lines)
+        && flags.exec_mode != Some(SubprocessInputMode::Lines)
     {
         bail!("--batch has no effect with --exec-mode operation: leave it out, or give --exec-mode lines");
     }
@@ -287,7 +287,7 @@ mod tests {
             })
         );
         let command = CommandLine::new(["do".into(), "--it".into()]).unwrap();
-        let mode = ExecMode::Operation;
+        let mode = SubprocessInputMode::Operation;
         let expected = ExecutorConfig::Exec {
             mode,
             command,
@@ -312,7 +312,7 @@ mod tests {
         let Ok(ExecutorConfig::Exec { mode, delivery, .. }) = config(line) else {
             panic!("{line}")
         };
-        assert_eq!(mode, ExecMode::Lines);
+        assert_eq!(mode, SubprocessInputMode::Lines);
         let policy = ExecutorRetryPolicy {
             wait_first: Duration::from_secs(1),
             wait_longest: Duration::from_mins(1),

@@ -44,7 +44,7 @@ pub struct ExecutorFlags {
 
     /// How the command receives operations, with --executor exec [default: operation]
     #[arg(long, env = "REPLICATOR_EXEC_MODE", value_name = "MODE")]
-    pub(super) exec_mode: Option<ExecMode>,
+    pub(super) exec_mode: Option<SubprocessInputMode>,
 
     /// Command that executes operations, as a JSON array of strings, with --executor exec; or give it after
     /// --
@@ -103,7 +103,7 @@ pub struct ExecutorFlags {
 
 /// How a command receives operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum ExecMode {
+pub enum SubprocessInputMode {
     /// Runs the command once per operation, with the operation on stdin
     #[default]
     Operation,

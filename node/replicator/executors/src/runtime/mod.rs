@@ -20,7 +20,7 @@ mod state_machine;
 pub use config::{DeliveryExecutorConfig, ExecutorConfig};
 pub use delivery::has_dead_letters;
 pub use executor::{ExecutionCoreAccess, ExecutorRuntime, ExecutorSetup};
-pub use flags::{ExecMode, ExecutorFlags};
+pub use flags::{ExecutorFlags, SubprocessInputMode};
 pub use link::{ExecutorLogSource, ExecutorProcessResources};
 pub use query::PendingExecutorQuery;
 pub use result_hashes::{ApplyResultHashCache, ApplyResultHashesResponse};

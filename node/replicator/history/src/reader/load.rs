@@ -62,7 +62,7 @@ pub enum SubjectReadLimit {
 
 /// The result of a load that has not failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LoadOutcome {
+pub enum SubjectReadOutcome {
     /// The whole result.
     Loaded {
         /// The field `operations` of a `ReadResponse`, encoded.
@@ -78,7 +78,7 @@ pub enum LoadOutcome {
 #[derive(Debug)]
 pub struct ReadManyResults {
     /// In the order of the loads.
-    pub outcomes: Vec<Result<LoadOutcome, LogReadError>>,
+    pub outcomes: Vec<Result<SubjectReadOutcome, LogReadError>>,
     /// Covers the operations of all outcomes.
     pub share: MemoryBudgetReservation,
 }
@@ -99,7 +99,7 @@ struct PartialSubjectRead {
     bytes: usize,
 }
 
-/// A load cannot go on, and becomes [`LoadOutcome::NeedsStream`].
+/// A load cannot go on, and becomes [`SubjectReadOutcome::NeedsStream`].
 struct ReadNeedsStreamError;
 
 impl OperationReader {
@@ -131,8 +131,8 @@ impl OperationReader {
         .await;
         for outcome in outcomes.iter().flatten() {
             match outcome {
-                LoadOutcome::Loaded { .. } => self.metrics.loads.inc(),
-                LoadOutcome::NeedsStream => self.metrics.loads_abandoned.inc(),
+                SubjectReadOutcome::Loaded { .. } => self.metrics.loads.inc(),
+                SubjectReadOutcome::NeedsStream => self.metrics.loads_abandoned.inc(),
             };
         }
         let share = call.share.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -183,9 +183,9 @@ impl ReadManyCallContext<'_> {
         &self,
         load: &SubjectReadRequest,
         matches: Option<Vec<OperationIndex>>,
-    ) -> Result<LoadOutcome, LogReadError> {
+    ) -> Result<SubjectReadOutcome, LogReadError> {
         let Some(matches) = matches.filter(|matches| matches.len() <= LOAD_OPERATIONS_MAX) else {
-            return Ok(LoadOutcome::NeedsStream);
+            return Ok(SubjectReadOutcome::NeedsStream);
         };
         if load.reaches_start(&matches) {
             self.reader.first_readable_from(load.from, Some(&load.filter))?;
@@ -193,7 +193,7 @@ impl ReadManyCallContext<'_> {
         let mut partial = PartialSubjectRead::default();
         if let Err(ReadNeedsStreamError) = self.collect(&load.filter, &matches, &mut partial).await {
             self.release(partial.bytes);
-            return Ok(LoadOutcome::NeedsStream);
+            return Ok(SubjectReadOutcome::NeedsStream);
         }
         assert_eq!(
             partial.operations.len(),
@@ -205,7 +205,7 @@ impl ReadManyCallContext<'_> {
         for (_, operation) in &partial.operations {
             operation.append_to(&mut encoded, self.hashes);
         }
-        Ok(LoadOutcome::Loaded {
+        Ok(SubjectReadOutcome::Loaded {
             operations: encoded.into(),
             searched_through: load.searched_through(&matches),
         })

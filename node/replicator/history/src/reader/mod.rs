@@ -43,7 +43,7 @@ use cache::OperationCache;
 
 pub use batch::{ReadBatch, ReadBatchIndexRange, ReadCursorSink, to_logged_operation};
 pub use cursor::{ReadCursor, ReadCursorOutcome};
-pub use load::{LoadOutcome, ReadManyResults, SubjectReadLimit, SubjectReadRequest};
+pub use load::{ReadManyResults, SubjectReadLimit, SubjectReadOutcome, SubjectReadRequest};
 pub use token::{LogHashVisibility, ParsedResumeToken};
 
 /// The budget of each lane.

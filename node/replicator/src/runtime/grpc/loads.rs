@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use raftlog_history::reader::{
-    LoadOutcome, LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadRequest,
+    LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome, SubjectReadRequest,
 };
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::loads::EncodedReadOutcome;
@@ -22,7 +22,7 @@ pub(super) async fn load(
         .into_iter()
         .zip(loads)
         .map(|(outcome, load)| match outcome {
-            Ok(LoadOutcome::Loaded {
+            Ok(SubjectReadOutcome::Loaded {
                 operations,
                 searched_through,
             }) => {
@@ -34,7 +34,7 @@ pub(super) async fn load(
                 let response = [&operations[..], &fields.encode_to_vec()[..]].concat();
                 EncodedReadOutcome::loaded(response.into())
             }
-            Ok(LoadOutcome::NeedsStream) => EncodedReadOutcome::needs_stream(),
+            Ok(SubjectReadOutcome::NeedsStream) => EncodedReadOutcome::needs_stream(),
             Err(error) => EncodedReadOutcome::failed(&error.into()),
         });
     (outcomes.collect(), loaded.share)

@@ -3,7 +3,7 @@
 use raftlog_proto::v1::ReplicatorStatus;
 
 use super::*;
-use crate::controller::view::stateful_set::StatefulSetView;
+use crate::controller::view::stateful_set::ObservedStatefulSet;
 
 const OLD: &str = "image: {node: 'node:old', replicator: 'replicator:old'}";
 const NEW: &str = "image: {node: 'node:new', replicator: 'replicator:new'}";
@@ -14,7 +14,9 @@ fn apply(world: &mut RaftClusterFixture) {
         let plan = world.plan();
         let record = world.record();
         world.observed.record = record;
-        world.observed.stateful_set = Some(StatefulSetView::new(RaftClusterFixture::stateful_set_of(&plan)));
+        world.observed.stateful_set = Some(ObservedStatefulSet::new(RaftClusterFixture::stateful_set_of(
+            &plan,
+        )));
     }
 }
 

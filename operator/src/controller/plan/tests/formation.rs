@@ -79,10 +79,10 @@ fn retained_volumes_are_adopted_and_never_overwritten() {
     for node in 1..=3 {
         world.observed.claims.insert(
             node,
-            VolumeClaimView {
+            ObservedVolumeClaim {
                 name: format!("data-demo-{}", node - 1),
                 cluster_id: Some("00000000000000c1".into()),
-                ..VolumeClaimView::default()
+                ..ObservedVolumeClaim::default()
             },
         );
     }

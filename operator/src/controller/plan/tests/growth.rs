@@ -93,7 +93,7 @@ fn a_replaced_stateful_set_keeps_the_grown_size_without_max_size() {
 #[test]
 fn a_retained_volume_does_not_grow_with_the_others() {
     let mut world = growing();
-    let retained = VolumeClaimView {
+    let retained = ObservedVolumeClaim {
         kept: true,
         ..world.claim(3).clone()
     };

@@ -23,6 +23,6 @@ use raftlog_proto::v1::Role;
 use super::*;
 use crate::controller::fixture::{CLUSTER_ID, RaftClusterFixture, first_record, member};
 use crate::controller::view::LastWrittenStatus;
-use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
+use crate::controller::view::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
 use crate::controller::view::container::PodProblem;
 use crate::resources::KubeObjectKind;

@@ -44,9 +44,9 @@ fn pods_have_the_account_of_the_archiver_until_a_node_runs_with_the_restored_dat
 #[test]
 fn data_on_a_volume_skip_the_restore() {
     let mut world = RaftClusterFixture::new(SPEC);
-    let claim = VolumeClaimView {
+    let claim = ObservedVolumeClaim {
         cluster_id: Some("00000000000000c1".into()),
-        ..VolumeClaimView::default()
+        ..ObservedVolumeClaim::default()
     };
     world.observed.claims.insert(2, claim);
     assert_eq!(state(&world), Some(BootstrapRestoreState::Skipped));

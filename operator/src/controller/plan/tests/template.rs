@@ -1,7 +1,7 @@
 //! Tests the choice of the pod template.
 
 use super::*;
-use crate::controller::view::stateful_set::StatefulSetView;
+use crate::controller::view::stateful_set::ObservedStatefulSet;
 use crate::resources::pod_defaults::{self, PodDefaultsVersion};
 
 #[test]
@@ -177,7 +177,7 @@ fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
         let mut world = RaftClusterFixture::formed(3);
         let released =
             resources::stateful_set::build(&world.cluster, &template, 3, &ClaimTemplate::of(&world.cluster));
-        world.observed.stateful_set = released.body.as_ref().map(StatefulSetView::new);
+        world.observed.stateful_set = released.body.as_ref().map(ObservedStatefulSet::new);
         world.observed.record.good_template = Some(template.clone());
         world.observed.record.pod_defaults = None;
         for node in 1..=3 {
@@ -194,7 +194,7 @@ fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
             );
             set
         };
-        world.observed.stateful_set = Some(StatefulSetView::new(&applied(&world)));
+        world.observed.stateful_set = Some(ObservedStatefulSet::new(&applied(&world)));
         world.observed.record = world.record();
         applied(&world);
         // The record alone is enough.

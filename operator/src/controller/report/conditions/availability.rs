@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::ClusterStatusContext;
 use crate::controller::report::condition::StatusConditionValue;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 
 use crate::crd::state_machine::StateMachineSpec;
 
@@ -71,7 +71,7 @@ impl ClusterStatusContext<'_> {
         self.plan.problem.as_ref().map(|problem| problem.message.clone())
     }
 
-    pub(super) fn unready_pod(&self, node: u32, pod: Option<&PodView>) -> Option<String> {
+    pub(super) fn unready_pod(&self, node: u32, pod: Option<&ObservedKubePod>) -> Option<String> {
         let Some(pod) = pod else {
             return Some(format!("node {node} has no pod"));
         };
@@ -95,7 +95,7 @@ impl ClusterStatusContext<'_> {
 
     /// The message for a pod whose state machine is not ready. It lists the probes that may be the reason, because Kubernetes ends a
     /// container that its probes cannot reach.
-    fn unready_state_machine(&self, pod: &PodView) -> String {
+    fn unready_state_machine(&self, pod: &ObservedKubePod) -> String {
         let name = &pod.name;
         let machine = pod.state_machine.as_ref();
         let why = if machine.is_some_and(|machine| machine.runs_seconds.is_some()) {

@@ -4,7 +4,7 @@ use super::{ClusterStatusContext, degraded_by};
 use crate::controller::plan::lost_volumes::{has_free_kube_node, lost};
 use crate::controller::report::condition::StatusConditionValue;
 use crate::controller::report::missing_nodes::{DRAIN_MINUTES, is_drained};
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 
 /// The scheduler's messages for a volume that cannot be used on any Kubernetes node that is left: before Kubernetes 1.33, and from then on.
 const BOUND_ELSEWHERE: [&str; 2] = [
@@ -32,7 +32,7 @@ impl ClusterStatusContext<'_> {
     }
 
     /// Advice for the user if the Kubernetes node of a pod is lost permanently.
-    pub(super) fn lost_node_advice(&self, node: u32, pod: &PodView, machine: &str) -> String {
+    pub(super) fn lost_node_advice(&self, node: u32, pod: &ObservedKubePod, machine: &str) -> String {
         let claim = self.observed.claims.get(&node);
         if claim.is_some_and(|claim| claim.lost_kube_node.is_some()) {
             return self.replace(node, pod, PodDeletionMode::Forced);
@@ -80,7 +80,7 @@ impl ClusterStatusContext<'_> {
 
     /// Advice for the user if the pod is unschedulable because of a cordon, or because its volume is on a Kubernetes node that is not
     /// available.
-    pub(super) fn unschedulable_advice(&self, node: u32, pod: &PodView) -> Option<String> {
+    pub(super) fn unschedulable_advice(&self, node: u32, pod: &ObservedKubePod) -> Option<String> {
         let problem = pod.problem.as_ref()?;
         let claim = self.observed.claims.get(&node).filter(|claim| !claim.pending)?;
         if pod.is_blocked_by_cordon && claim.lost_kube_node.is_none() {
@@ -106,7 +106,7 @@ impl ClusterStatusContext<'_> {
 
     /// The commands that replace the member of a node, and whether the operator will do the same. There are none while the volume may hold
     /// the last copy of an operation.
-    fn replace(&self, node: u32, pod: &PodView, deletion: PodDeletionMode) -> String {
+    fn replace(&self, node: u32, pod: &ObservedKubePod, deletion: PodDeletionMode) -> String {
         let voter = self.raft.voter_of(node);
         let others_hold_log = self.raft.leader.is_some()
             && voter.is_none_or(|voter| self.raft.keeps_log_without(voter.member_id));

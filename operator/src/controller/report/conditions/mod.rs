@@ -37,7 +37,7 @@ use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::{ClusterReconcilePlan, DesiredRaftCluster};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::status::DiskStatus;
 
 /// Everything that conditions depend on.
@@ -102,7 +102,7 @@ pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<StatusConditionValu
 
 impl ClusterStatusContext<'_> {
     /// Pods of the nodes that the spec asks for.
-    fn wanted_pods(&self) -> impl Iterator<Item = (u32, Option<&PodView>)> {
+    fn wanted_pods(&self) -> impl Iterator<Item = (u32, Option<&ObservedKubePod>)> {
         (1..=self.desired.replicas()).map(|node| (node, self.observed.pods.get(&node)))
     }
 

@@ -3,8 +3,8 @@
 use super::ClusterStatusContext;
 use crate::controller::plan::step::ReconcileStep;
 use crate::controller::report::condition::{StatusConditionValue, VOLUME_NEARLY_FULL};
-use crate::controller::view::claim::VolumeClaimView;
-use crate::controller::view::pod::PodView;
+use crate::controller::view::claim::ObservedVolumeClaim;
+use crate::controller::view::pod::ObservedKubePod;
 use crate::quantity::bytes;
 
 impl ClusterStatusContext<'_> {
@@ -31,13 +31,13 @@ impl ClusterStatusContext<'_> {
     }
 
     /// A node that keeps space free for its replicator may be full before its volume counts as filling.
-    fn is_nearly_full(&self, node: u32, pod: &PodView) -> bool {
+    fn is_nearly_full(&self, node: u32, pod: &ObservedKubePod) -> bool {
         let is_full = pod.node.as_ref().is_some_and(|status| status.disk_full);
         self.disks.get(&node).is_some_and(|disk| disk.filling || is_full)
     }
 
     /// The reason, and the end of the message, for the PVC of a volume that is nearly full.
-    fn state_of_growth(&self, claim: Option<&VolumeClaimView>) -> (&'static str, String) {
+    fn state_of_growth(&self, claim: Option<&ObservedVolumeClaim>) -> (&'static str, String) {
         if let Some(blocker) = self.growth_blocker() {
             return ("CannotGrow", format!("volumes cannot grow: {blocker}"));
         }
@@ -63,7 +63,7 @@ impl ClusterStatusContext<'_> {
                 "volumes do not grow by themselves: set spec.storage.maxSize, or raise spec.storage.size";
             return ("NoMaxSize", advice.into());
         };
-        if claim.and_then(VolumeClaimView::capacity_bytes) >= bytes(max_size) {
+        if claim.and_then(ObservedVolumeClaim::capacity_bytes) >= bytes(max_size) {
             return (
                 "AtMaxSize",
                 format!("volumes may not grow beyond {max_size}: raise spec.storage.maxSize"),

@@ -9,7 +9,7 @@ use crate::controller::apply::failures::OngoingReconcileFailure;
 use crate::controller::plan::step::ReconcileStep;
 use crate::controller::plan::{claim_template, growth, requests};
 use crate::controller::report::condition::StatusConditionValue;
-use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
+use crate::controller::view::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
 use crate::quantity::bytes;
 
 const RESIZE_UNSUPPORTED: &str = "StorageResizeUnsupported";
@@ -145,24 +145,24 @@ impl ClusterStatusContext<'_> {
         ))
     }
 
-    fn wanted_claims(&self) -> impl Iterator<Item = &VolumeClaimView> {
+    fn wanted_claims(&self) -> impl Iterator<Item = &ObservedVolumeClaim> {
         let claims = self.observed.claims.range(..=self.desired.replicas());
         claims.map(|(_, claim)| claim)
     }
 
-    fn claim_of_other_class(&self) -> Option<&VolumeClaimView> {
+    fn claim_of_other_class(&self) -> Option<&ObservedVolumeClaim> {
         self.wanted_claims().find(|claim| self.has_other_class(claim))
     }
 
     /// Whether a PVC has another storage class than the spec. A spec without a class accepts every class.
-    fn has_other_class(&self, claim: &VolumeClaimView) -> bool {
+    fn has_other_class(&self, claim: &ObservedVolumeClaim) -> bool {
         let wanted = self.desired.cluster.spec.storage.storage_class_name.as_deref();
         wanted.is_some_and(|wanted| claim.class.as_deref().unwrap_or_default() != wanted)
     }
 
     /// Whether a PVC has to be replaced for its storage class. PVCs that were created in advance or adopted may have any class, until a
     /// user changes the class in the spec.
-    fn needs_other_class(&self, claim: &VolumeClaimView) -> bool {
+    fn needs_other_class(&self, claim: &ObservedVolumeClaim) -> bool {
         self.has_other_class(claim) && claim_template::has_class_changed(self.desired, self.observed)
     }
 
@@ -170,7 +170,7 @@ impl ClusterStatusContext<'_> {
     pub(super) fn next_replacement(&self) -> Option<String> {
         const ONE_BY_ONE: &str = "give members new volumes one at a time";
         let size = bytes(&growth::wanted_size(self.desired, self.observed));
-        let cannot_grow = |claim: &VolumeClaimView| {
+        let cannot_grow = |claim: &ObservedVolumeClaim| {
             self.rejection_by(VolumeGrowthRejection::Class).is_some() && claim.requested_bytes() < size
         };
         let mut unfit: Vec<_> = self
@@ -192,7 +192,7 @@ impl ClusterStatusContext<'_> {
         unfit.sort_by_key(|(node, ..)| Some(*node) == leader);
         let set = self.observed.stateful_set.as_ref();
         let of_template = set.and_then(|set| bytes(&set.claims.as_ref()?.size));
-        let gains = |claim: &VolumeClaimView| !cannot_grow(claim) || of_template == size;
+        let gains = |claim: &ObservedVolumeClaim| !cannot_grow(claim) || of_template == size;
         let is_prepared = set.is_some() && claim_template::is_prepared(self.desired, self.observed);
         let is_any_terminating = self.observed.claims.values().any(|claim| claim.deleting);
         // A PVC without a volume holds no data.

@@ -15,7 +15,7 @@ use super::{ExecutionCoreAccess, ExecutorMetrics, ExecutorRuntime, ExecutorTaskH
 use crate::config::ExecutionConfig;
 use crate::runtime::config::ExecutorConfig;
 use crate::runtime::delivery::{self, DeliveryExecutorSetup, has_dead_letters};
-use crate::runtime::flags::ExecMode;
+use crate::runtime::flags::SubprocessInputMode;
 use crate::runtime::link::{ExecutorProcessResources, ExecutorTaskContext};
 use crate::runtime::log::StdoutExecutor;
 use crate::runtime::log_query;
@@ -117,12 +117,12 @@ impl ExecutorRuntime {
                 command,
                 delivery: calling,
             } => ExecutorTaskHandle::Delivery(match mode {
-                ExecMode::Operation => delivery::start(
+                SubprocessInputMode::Operation => delivery::start(
                     PerOperationSubprocessEndpoint::new(command.clone()),
                     link,
                     setup(*calling),
                 ),
-                ExecMode::Lines => delivery::start(
+                SubprocessInputMode::Lines => delivery::start(
                     StreamingSubprocessEndpoint::new(command.clone()),
                     link,
                     setup(*calling),

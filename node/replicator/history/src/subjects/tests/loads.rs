@@ -14,7 +14,7 @@ use super::lifetimes::{SubjectIndexFixture, run_process};
 use crate::committed::LogReadError;
 use crate::reader::SubjectReadLimit::{self, All, First, Last};
 use crate::reader::{
-    LoadOutcome, LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadRequest,
+    LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome, SubjectReadRequest,
     to_logged_operation,
 };
 
@@ -56,7 +56,7 @@ async fn outcome(
     reader: &OperationReader,
     load: SubjectReadRequest,
     hashes: LogHashVisibility,
-) -> Result<LoadOutcome, LogReadError> {
+) -> Result<SubjectReadOutcome, LogReadError> {
     reader
         .load(&[load], hashes, ReadMemoryBudgetClass::CatchUp)
         .await
@@ -64,8 +64,8 @@ async fn outcome(
         .remove(0)
 }
 
-fn decoded(outcome: Result<LoadOutcome, LogReadError>) -> (Vec<LoggedOperation>, u64) {
-    let Ok(LoadOutcome::Loaded {
+fn decoded(outcome: Result<SubjectReadOutcome, LogReadError>) -> (Vec<LoggedOperation>, u64) {
+    let Ok(SubjectReadOutcome::Loaded {
         operations,
         searched_through,
     }) = outcome
@@ -178,8 +178,9 @@ fn long_and_large_loads_are_left_to_streams_and_a_call_stays_within_its_share() 
         let loaded = reader
             .load(&loads, LogHashVisibility::Shown, ReadMemoryBudgetClass::CatchUp)
             .await;
-        let is_loaded =
-            |outcome: Result<LoadOutcome, LogReadError>| outcome.unwrap() != LoadOutcome::NeedsStream;
+        let is_loaded = |outcome: Result<SubjectReadOutcome, LogReadError>| {
+            outcome.unwrap() != SubjectReadOutcome::NeedsStream
+        };
         let are_loaded: Vec<_> = loaded.outcomes.into_iter().map(is_loaded).collect();
         assert_eq!(are_loaded[..2], [false, false]);
         assert_eq!(are_loaded.iter().filter(|is_loaded| **is_loaded).count(), 4);
@@ -197,6 +198,9 @@ fn a_hanging_fetch_does_not_keep_a_cached_load_from_returning() {
             .load(&loads, LogHashVisibility::Shown, ReadMemoryBudgetClass::CatchUp)
             .await;
         assert_eq!(decoded(loaded.outcomes.remove(1)).0, [of_b]);
-        assert_eq!(loaded.outcomes.remove(0).unwrap(), LoadOutcome::NeedsStream);
+        assert_eq!(
+            loaded.outcomes.remove(0).unwrap(),
+            SubjectReadOutcome::NeedsStream
+        );
     });
 }
