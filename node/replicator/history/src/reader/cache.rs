@@ -1,4 +1,4 @@
-//! The operations that loads have returned recently, by index.
+//! The operations that loads have returned recently, by index. Free space is filled with the operations that follow them.
 //!
 //! Only an erasure changes a committed operation. So all entries belong to one **generation**, which is named by the last erasure, and each
 //! was fetched after that erasure had been committed. A later erasure clears the cache, and a load that began before it adds nothing more.
@@ -17,6 +17,10 @@ use super::preencoded::PreencodedOperation;
 
 /// The memory for an entry without the bytes of its operation: a list node, a slot of the hash table, and the allocator's headers.
 const ENTRY_BYTES: usize = 160;
+/// A block of a chunk has about this many events of 300 bytes.
+const READ_AHEAD_OPERATIONS_MAX: u64 = 96;
+/// The cache counts as full with less free space than this. An eviction leaves less, because no entry is that large.
+const READ_AHEAD_FREE_BYTES_MIN: usize = 512 << 10;
 
 raftlog_metrics::declare! {
     struct OperationCacheMetrics {
@@ -134,6 +138,22 @@ impl OperationCache {
         self.metrics.bytes.set(gauge_value(contents.bytes));
     }
 
+    /// The end of the operations after `index` that are worth fetching with it. While the cache is full, that is `index` itself.
+    ///
+    /// A fetch decompresses a whole block, so the next operations cost little. Without them, a cold cache would decompress each block once
+    /// for each of its operations.
+    pub(super) fn read_ahead_end(&self, index: OperationIndex) -> OperationIndex {
+        let contents = self.contents();
+        if contents.bytes + READ_AHEAD_FREE_BYTES_MIN > self.bytes_max {
+            return index;
+        }
+        let following = (index + 1).through(index + READ_AHEAD_OPERATIONS_MAX);
+        following
+            .take_while(|next| !contents.entries.contains(next))
+            .last()
+            .unwrap_or(index)
+    }
+
     fn contents(&self) -> MutexGuard<'_, OperationCacheContents> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -151,6 +171,20 @@ mod tests {
         (1..=3)
             .filter(|index| cache.get(OperationIndex(*index)).is_some())
             .collect()
+    }
+
+    #[test]
+    fn read_ahead_ends_before_a_cached_operation_and_when_the_cache_is_full() {
+        let cache = OperationCache::new(READ_AHEAD_FREE_BYTES_MIN + ENTRY_BYTES);
+        let generation = cache.advance(OperationIndex(0));
+        assert_eq!(
+            cache.read_ahead_end(OperationIndex(1)).0,
+            1 + READ_AHEAD_OPERATIONS_MAX
+        );
+        cache.insert(generation, OperationIndex(9), OperationCacheEntry::Oversized);
+        assert_eq!(cache.read_ahead_end(OperationIndex(1)).0, 8);
+        cache.insert(generation, OperationIndex(10), OperationCacheEntry::Oversized);
+        assert_eq!(cache.read_ahead_end(OperationIndex(1)).0, 1);
     }
 
     #[test]

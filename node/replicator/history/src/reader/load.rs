@@ -270,8 +270,17 @@ impl ReadManyCallContext<'_> {
             .await
             .expect("nothing closes the semaphore");
         let bytes_max = BATCH_BYTES.min(run.len() * BYTES_PER_MATCH);
-        let fetched = self.reader.fetch(run[0], run[run.len() - 1], bytes_max).await;
+        let last = run[run.len() - 1];
+        let end = match self.generation {
+            Some(_) => self.reader.cache.read_ahead_end(last),
+            None => last,
+        };
+        let fetched = self.reader.fetch(run[0], end, bytes_max).await;
         let mut operations = fetched.map_err(|_| ReadNeedsStreamError)?;
+        let read_ahead = operations.extract_if(.., |operation| operation.index > last);
+        for operation in read_ahead.filter(|operation| !operation.subject().is_empty()) {
+            self.cache(operation);
+        }
         operations.retain(|operation| run.binary_search(&operation.index).is_ok());
         let rest = &run[operations.len()..];
         Ok((operations, rest))
