@@ -110,7 +110,7 @@ impl ArchiveContents {
             match names::parse(cluster, name) {
                 Some(ParsedObjectName::Log(name)) => match name.format {
                     ArchiveObjectFormat::Plain => {
-                        contents.log.push(ListedArchiveLogObject::whole(name, *bytes))
+                        contents.log.push(ListedArchiveLogObject::whole(name, *bytes));
                     }
                     ArchiveObjectFormat::Attributes => contents
                         .with_attributes

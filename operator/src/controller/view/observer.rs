@@ -269,7 +269,7 @@ impl RaftClusterObserver {
                 }) => claim.responsive_kube_node = Some(name.clone()),
                 Some(VolumeKubeNodeAffinity::Movable) => claim.movable = true,
                 Some(VolumeKubeNodeAffinity::Unknown(error)) => {
-                    observed.kube_nodes_error = Some(error.clone())
+                    observed.kube_nodes_error = Some(error.clone());
                 }
                 None => {}
             }

@@ -49,7 +49,7 @@ impl SimCluster {
         match self.admin_phase {
             SimRetainAllPhase::AcceptingLoss => self.accept_loss(),
             SimRetainAllPhase::Faults if course == SimRetainAllScenario::Crowd => {
-                self.step_admin_scenario(course)
+                self.step_admin_scenario(course);
             }
             _ if self.has_healed() => self.admin_phase = SimRetainAllPhase::Faults,
             SimRetainAllPhase::Writing if self.numbers().all(|number| self.has_compacted(number)) => {

@@ -257,7 +257,7 @@ impl SimCluster {
             }
             NodeOutput::Send(message) => self.send(number, &message),
             NodeOutput::InstallSnapshot(piece) => {
-                self.send_snapshot(number, &SimSnapshotTransferMessage::Piece(piece))
+                self.send_snapshot(number, &SimSnapshotTransferMessage::Piece(piece));
             }
             NodeOutput::InstallSnapshotResponse(answer) => {
                 self.send_snapshot(number, &SimSnapshotTransferMessage::Response(answer));
@@ -486,7 +486,7 @@ impl SimCluster {
                 self.close_stream(number);
             }
             ReplicatorStreamCloseReason::Close { .. } if self.pods[&number].forged.is_some() => {
-                self.close_stream(number)
+                self.close_stream(number);
             }
             ReplicatorStreamCloseReason::Close { .. } if self.has_outdated_replicator(number) => {
                 self.count(CoveragePoint::ReplicatorTooOld);
@@ -637,7 +637,7 @@ impl SimCluster {
                 self.count(CoveragePoint::StallNoticed);
             }
             NodeDiagnosticNotice::Consensus(RaftNotice::FeatureLevelRaised { .. }) => {
-                self.raised_level(number)
+                self.raised_level(number);
             }
             NodeDiagnosticNotice::Consensus(RaftNotice::FeatureLevelUnsupported { .. }) => {
                 self.count(CoveragePoint::LeftBehind);
@@ -645,7 +645,7 @@ impl SimCluster {
             }
             // A new node of the earlier version does not join a cluster of the later version.
             NodeDiagnosticNotice::Warning { what, .. } if self.is_too_old(number, what) => {
-                self.upgrade_soon(number)
+                self.upgrade_soon(number);
             }
             NodeDiagnosticNotice::Consensus(RaftNotice::EntriesRejected { .. })
                 if self.pods[&number].forged.is_none() =>

@@ -303,7 +303,7 @@ impl<'a> DeliverySimRun<'a> {
                     self.checker.notice(notice)?;
                 }
                 DeliverySchedulerEffect::RecordDeadLetter { operation, .. } => {
-                    self.checker.skips(operation.index)
+                    self.checker.skips(operation.index);
                 }
                 _ => {}
             }
@@ -346,7 +346,7 @@ impl<'a> DeliverySimRun<'a> {
                 );
             }
             DeliverySchedulerEffect::Load(indexes) => {
-                self.soon(DeliverySimEvent::Load(self.incarnation, indexes))
+                self.soon(DeliverySimEvent::Load(self.incarnation, indexes));
             }
             DeliverySchedulerEffect::LookAhead(from) => {
                 let operations = self.committed(from, 6);

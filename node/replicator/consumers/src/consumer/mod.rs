@@ -218,13 +218,13 @@ impl Consumer {
         self.reads.note_result(now, read, &found);
         match &read.purpose {
             ConsumerReadPurpose::Scan => {
-                ConsumerLogScanHandler::of(self).read_completed(now, read, found, context)
+                ConsumerLogScanHandler::of(self).read_completed(now, read, found, context);
             }
             ConsumerReadPurpose::Refill(subject) => {
                 ConsumerQueueRefillHandler::of(self).refilled(now, subject, read.from, found);
             }
             ConsumerReadPurpose::RefillAll => {
-                ConsumerQueueRefillHandler::of(self).refilled_all(read.from, found)
+                ConsumerQueueRefillHandler::of(self).refilled_all(read.from, found);
             }
             ConsumerReadPurpose::Erasures => ConsumerErasureHandler::of(self).read_completed(now, found),
             ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {

@@ -134,7 +134,7 @@ impl ConsumerLeaderEpochState {
                 context.respond(id, Ok(Response::Acknowledge(response)));
             }
             Ok(ConsumerCallContinuation::AwaitCommit(response)) => {
-                self.respond_after_commit(id, kind, Ok(*response))
+                self.respond_after_commit(id, kind, Ok(*response));
             }
             Ok(ConsumerCallContinuation::AwaitView(view)) => self.view(now, id, kind, view, call),
             Ok(ConsumerCallContinuation::LookUpStart) => {

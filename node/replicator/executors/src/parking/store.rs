@@ -259,7 +259,7 @@ impl ParkedOperationsStore {
             }
             Some(ParkedOperationsStoreJob::Rewrite(unread)) if unread.is_empty() => self.take_spare(),
             Some(ParkedOperationsStoreJob::Rewrite(unread)) => {
-                self.files.read(unread.iter().copied(), effects)
+                self.files.read(unread.iter().copied(), effects);
             }
             _ => {}
         }

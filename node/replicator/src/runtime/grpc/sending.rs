@@ -140,7 +140,7 @@ impl ReadStreamTask {
                     ReadCursorOutcome::Found(batch) => watch.set_next(batch.span.first),
                     ReadCursorOutcome::Idle if self.cursor.has_filter() => watch.set_idle(),
                     ReadCursorOutcome::NoMatch | ReadCursorOutcome::Idle => {
-                        watch.set_next(self.cursor.next())
+                        watch.set_next(self.cursor.next());
                     }
                 }
             }

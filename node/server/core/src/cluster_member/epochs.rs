@@ -193,7 +193,7 @@ impl ConsumerEpochManager {
                 bail!("the replicator sends its last checkpoint without a handover")
             }
             (ConsumerEpochHandoverPhase::HandingOver, true) => {
-                epoch.phase = ConsumerEpochHandoverPhase::HandedOver
+                epoch.phase = ConsumerEpochHandoverPhase::HandedOver;
             }
             (_, false) => {}
         }

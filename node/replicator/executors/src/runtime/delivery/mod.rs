@@ -284,7 +284,7 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
                 }
             }
             DeliveryTaskResult::LookAhead(operations) => {
-                self.handle(DeliverySchedulerEvent::LookedAhead(operations))
+                self.handle(DeliverySchedulerEvent::LookedAhead(operations));
             }
         }
     }

@@ -265,7 +265,7 @@ impl ExecutorRuntime {
             ExecutorRequest::MayPark(may_park) => self.schedule(DeliverySchedulerEvent::MayPark(may_park)),
             ExecutorRequest::Loaded(operations) => self.schedule(DeliverySchedulerEvent::Loaded(operations)),
             ExecutorRequest::Command { id, command } => {
-                self.schedule(DeliverySchedulerEvent::Command(id, command))
+                self.schedule(DeliverySchedulerEvent::Command(id, command));
             }
             ExecutorRequest::Decided(decided) => {
                 for (index, cause) in decided {

@@ -74,7 +74,7 @@ impl HistoryBackfillFixture {
                     self.fed.extend(operations.first.0..=operations.last.0);
                 }
                 ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Restart { .. }) => {
-                    self.has_ended = true
+                    self.has_ended = true;
                 }
                 _ => {}
             }
