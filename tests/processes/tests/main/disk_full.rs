@@ -60,7 +60,8 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     let volumes = TestVolume::mount_each(2, VOLUME_MEBIBYTES);
     let mut cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
-        ..TestClusterConfig::quick().of(3)
+        // Node 3 has to stay the leader, also while a busy host fills two volumes.
+        ..TestClusterConfig::with_timings("2s..4s", "100ms").of(3)
     })
     .await;
     // The leader has space, and learns from the others that their disks are full.

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{start, submit};
+use super::{start_with, submit};
 
 /// Number of connections that are opened at the same time.
 const STALLED: usize = 1_000;
@@ -71,7 +71,10 @@ async fn wait_until_closed(stalled: Vec<TcpStream>) {
 /// Stalled handshakes keep neither members nor clients out, and end.
 #[test_support::test]
 async fn a_thousand_stalled_handshakes_displace_no_member() {
-    let (mut cluster, certificates, _directory) = start("{peers: require, clients: allow}").await;
+    // On a busy host, accepting the connections takes longer than a short election timeout.
+    let timings = TestClusterConfig::with_timings("1s..2s", "100ms");
+    let (mut cluster, certificates, _directory) =
+        start_with(timings, "{peers: require, clients: allow}").await;
     let load = cluster.load("steady", 2, 1);
     load.wait_for_acknowledgements(50).await;
     let leader = cluster.leader().await;

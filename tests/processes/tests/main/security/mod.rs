@@ -49,11 +49,15 @@ rules:
 
 /// Three nodes with certificates and an access file.
 async fn start(rules: &str) -> (TestCluster, TestCertificates, TempDir) {
+    start_with(TestClusterConfig::quick(), rules).await
+}
+
+async fn start_with(timings: TestClusterConfig, rules: &str) -> (TestCluster, TestCertificates, TempDir) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
     let access = certificates.path("access.yaml").display().to_string();
-    let mut options = TestClusterConfig::quick().of(3);
+    let mut options = timings.of(3);
     options.node_flags.extend(certificates.flags());
     options.node_flags.extend(["--access".to_owned(), access]);
     (TestCluster::start(options).await, certificates, directory)
