@@ -161,9 +161,7 @@ impl ReplicatorCore {
                 self.read_indexes
                     .request(id, self.link.started(), &mut self.effects);
             }
-            ReplicatorCoreEvent::ReadIndexAbandoned { id } => {
-                self.read_indexes.abandon(id, &mut self.effects);
-            }
+            ReplicatorCoreEvent::ReadIndexAbandoned { id } => self.read_indexes.abandon(id),
             ReplicatorCoreEvent::Tick { unix_millis } => self.log.tick(unix_millis),
             ReplicatorCoreEvent::FreeSpace { bytes } => self.log.free_space_changed(bytes),
             ReplicatorCoreEvent::Wake => {

@@ -91,23 +91,17 @@ impl PendingOperationFetches {
     }
 }
 
-/// Linearizable reads that wait. They share their requests to the node, of which one is in flight at a time.
-///
-/// A read never uses a request that was sent before it arrived, because that index may lack an operation that was acknowledged in between.
+/// Linearizable reads that wait.
 #[derive(Debug)]
 pub(super) struct ReadIndexWaiters {
     /// At most `waiting_max`.
     waiting: BTreeMap<ReadIndexId, ReadIndexWaitPhase>,
     waiting_max: usize,
-    /// The request for which reads wait. It has the ID of the first of them.
-    in_flight: Option<(ReplicatorStreamId, ReadIndexId)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadIndexWaitPhase {
-    /// The read arrived after the request in flight was sent.
-    Queued,
-    /// The request in flight was sent after the read arrived.
+    /// The node was asked for a read index on the open stream.
     ForNode,
     /// The node has returned this index, which is above the commit index here.
     ForCommit(OperationIndex),
@@ -118,7 +112,6 @@ impl ReadIndexWaiters {
         Self {
             waiting: BTreeMap::new(),
             waiting_max: config.read_indexes_max,
-            in_flight: None,
         }
     }
 
@@ -130,45 +123,21 @@ impl ReadIndexWaiters {
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let count = self.waiting.len();
-        let error = match stream {
-            _ if count >= self.waiting_max => ReadIndexError::Busy(TooManyPendingError(count)),
-            None => ReadIndexError::NoLeader,
+        effects.push(match stream {
+            _ if count >= self.waiting_max => ReplicatorCoreEffect::ReadIndexReady(
+                id,
+                Err(ReadIndexError::Busy(TooManyPendingError(count))),
+            ),
+            None => ReplicatorCoreEffect::ReadIndexReady(id, Err(ReadIndexError::NoLeader)),
             Some(stream) => {
-                self.waiting.insert(id, ReadIndexWaitPhase::Queued);
-                if self.in_flight.is_none() {
-                    self.request_for_queued(stream, effects);
-                }
-                return;
+                self.waiting.insert(id, ReadIndexWaitPhase::ForNode);
+                ReplicatorCoreEffect::RequestReadIndex(stream, id)
             }
-        };
-        effects.push(ReplicatorCoreEffect::ReadIndexReady(id, Err(error)));
+        });
     }
 
-    /// Replaces the request in flight with a request for the queued reads, if there are any.
-    fn request_for_queued(&mut self, stream: ReplicatorStreamId, effects: &mut Vec<ReplicatorCoreEffect>) {
-        self.in_flight = None;
-        for (&id, waiting) in &mut self.waiting {
-            if *waiting == ReadIndexWaitPhase::Queued {
-                *waiting = ReadIndexWaitPhase::ForNode;
-                self.in_flight.get_or_insert((stream, id));
-            }
-        }
-        if let Some((stream, id)) = self.in_flight {
-            effects.push(ReplicatorCoreEffect::RequestReadIndex(stream, id));
-        }
-    }
-
-    /// Forgets a read. A request for which no read waits any more does not block the next.
-    pub(super) fn abandon(&mut self, id: ReadIndexId, effects: &mut Vec<ReplicatorCoreEffect>) {
+    pub(super) fn abandon(&mut self, id: ReadIndexId) {
         self.waiting.remove(&id);
-        if let Some((stream, _)) = self.in_flight
-            && !self
-                .waiting
-                .values()
-                .any(|waiting| *waiting == ReadIndexWaitPhase::ForNode)
-        {
-            self.request_for_queued(stream, effects);
-        }
     }
 
     pub(super) fn response_received(
@@ -178,20 +147,19 @@ impl ReadIndexWaiters {
         commit: OperationIndex,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
-        let Some((stream, _)) = self.in_flight.filter(|(_, sent)| *sent == id) else {
+        if self.waiting.get(&id) != Some(&ReadIndexWaitPhase::ForNode) {
             return;
-        };
+        }
         if let Some(index) = index {
-            for waiting in self.waiting.values_mut() {
-                if *waiting == ReadIndexWaitPhase::ForNode {
-                    *waiting = ReadIndexWaitPhase::ForCommit(index);
-                }
-            }
+            self.waiting.insert(id, ReadIndexWaitPhase::ForCommit(index));
             self.committed(commit, effects);
         } else {
-            self.reject(ReadIndexWaitPhase::ForNode, effects);
+            self.waiting.remove(&id);
+            effects.push(ReplicatorCoreEffect::ReadIndexReady(
+                id,
+                Err(ReadIndexError::NoLeader),
+            ));
         }
-        self.request_for_queued(stream, effects);
     }
 
     /// Responds to the reads whose index is now committed here.
@@ -207,14 +175,8 @@ impl ReadIndexWaiters {
 
     /// Rejects the reads to which the node has not responded.
     pub(super) fn node_disconnected(&mut self, effects: &mut Vec<ReplicatorCoreEffect>) {
-        self.in_flight = None;
-        self.reject(ReadIndexWaitPhase::ForNode, effects);
-        self.reject(ReadIndexWaitPhase::Queued, effects);
-    }
-
-    fn reject(&mut self, rejected: ReadIndexWaitPhase, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.retain(|id, waiting| {
-            let gone = *waiting == rejected;
+            let gone = *waiting == ReadIndexWaitPhase::ForNode;
             if gone {
                 effects.push(ReplicatorCoreEffect::ReadIndexReady(
                     *id,

@@ -23,6 +23,7 @@ use raftlog_replicate_log::{
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::shared_request::RequestCoalescer;
 use crate::core::{ReadIndexError, ReplicatorCoreStatus, ReplicatorStreamId};
 
 /// Maximum number of requests queued for the core.
@@ -34,6 +35,8 @@ const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
 pub(super) type FetchResult = Result<(Vec<LogOperation>, OperationIndex), OperationFetchError>;
+
+type ReadIndexResult = Result<Result<OperationIndex, ReadIndexError>, ReplicatorShutdownError>;
 
 /// A request to the core's task.
 #[derive(Debug)]
@@ -136,6 +139,7 @@ pub(super) struct ReplicatorCoreHandle {
     status: Arc<Mutex<ReplicatorCoreStatus>>,
     streams: Arc<AtomicU64>,
     lookups: Arc<Semaphore>,
+    read_indexes: Arc<RequestCoalescer<ReadIndexResult>>,
     /// Cancelled when the process shuts down. Streams to clients end then.
     pub(super) stopping: CancellationToken,
 }
@@ -190,6 +194,7 @@ pub(super) fn channels(
         disconnected,
         status: Arc::clone(&status),
         streams: Arc::default(),
+        read_indexes: Arc::new(RequestCoalescer::new()),
         lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         stopping,
     };
@@ -339,9 +344,11 @@ impl ReplicatorCoreHandle {
     }
 
     /// The read index for a linearizable read, once it is committed here.
-    pub(super) async fn read_index(
-        &self,
-    ) -> Result<Result<OperationIndex, ReadIndexError>, ReplicatorShutdownError> {
+    pub(super) async fn read_index(&self) -> ReadIndexResult {
+        self.read_indexes.run(self.request_read_index()).await
+    }
+
+    async fn request_read_index(&self) -> ReadIndexResult {
         let (response, answered) = oneshot::channel();
         self.request(ReplicatorCoreRequest::ReadIndex { response })
             .await?;

@@ -12,6 +12,7 @@ mod handle;
 mod listen;
 mod run;
 mod security_flags;
+mod shared_request;
 mod telemetry;
 
 use std::ffi::OsString;

@@ -122,62 +122,30 @@ fn request_read_index(fixture: &mut ReplicatorFixture, id: u64) -> Option<Replic
     })
 }
 
-fn respond(fixture: &mut ReplicatorFixture, stream: ReplicatorStreamId, id: u64, index: Option<u64>) {
-    let index = index.map(OperationIndex);
-    let message = ToReplicator::ReadIndexResponse { id, index };
-    fixture.handle(ReplicatorCoreEvent::Received { stream, message });
-}
-
-/// A request for each read would overflow the queue to the node, and the reads would fail with `NO_LEADER`.
-#[test]
-fn burst_of_reads_shares_the_next_request_and_never_an_earlier() {
-    for (first_index, first_result) in [(Some(1), Ok(1)), (None, Err(ReadIndexError::NoLeader))] {
-        let (mut fixture, stream) = ReplicatorFixture::holding(&log(&[1; 2]), 2);
-        assert_eq!(request_read_index(&mut fixture, 1), Some(stream));
-        for id in 2..=500 {
-            assert_eq!(request_read_index(&mut fixture, id), None);
-        }
-        fixture.take_other_effects();
-        respond(&mut fixture, stream, 1, first_index);
-        assert!(matches!(
-            fixture.other_effects[..],
-            [_, ReplicatorCoreEffect::RequestReadIndex(_, ReadIndexId(2))]
-        ));
-        assert_eq!(responses(&mut fixture), [(1, first_result)]);
-        // The request outlasts the read whose ID it has.
-        fixture.handle(ReplicatorCoreEvent::ReadIndexAbandoned { id: ReadIndexId(2) });
-        respond(&mut fixture, stream, 2, Some(2));
-        let expected: Vec<_> = (3..=500).map(|id| (id, Ok(2))).collect();
-        assert_eq!(responses(&mut fixture), expected);
-    }
-}
-
-#[test]
-fn queued_reads_fail_with_their_stream_and_the_next_stream_gets_requests() {
-    let (mut fixture, stream) = ReplicatorFixture::holding(&log(&[1]), 1);
-    request_read_index(&mut fixture, 1);
-    request_read_index(&mut fixture, 2);
-    fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
-    assert_eq!(
-        responses(&mut fixture),
-        [1, 2].map(|id| (id, Err(ReadIndexError::NoLeader)))
-    );
-    let next = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(2)), 1);
-    assert_eq!(request_read_index(&mut fixture, 3), Some(next));
-}
-
 #[test]
 fn reads_wait_until_their_index_is_committed() {
     let ours = log(&[1; 5]);
     let (mut fixture, stream) = ReplicatorFixture::holding(&ours[..2], 2);
-    for (id, index) in [(1, Some(2)), (2, Some(5)), (3, None)] {
+    for id in 1..=4 {
         assert_eq!(request_read_index(&mut fixture, id), Some(stream));
-        respond(&mut fixture, stream, id, index);
     }
-    assert_eq!(request_read_index(&mut fixture, 4), Some(stream));
-    // A response without a request is ignored, and so is a second response.
-    respond(&mut fixture, stream, 9, Some(1));
-    respond(&mut fixture, stream, 2, Some(1));
+    for (id, index) in [(1, Some(2)), (2, Some(5)), (3, None), (9, Some(1))] {
+        fixture.handle(ReplicatorCoreEvent::Received {
+            stream,
+            message: ToReplicator::ReadIndexResponse {
+                id,
+                index: index.map(OperationIndex),
+            },
+        });
+    }
+    // A second response is ignored.
+    fixture.handle(ReplicatorCoreEvent::Received {
+        stream,
+        message: ToReplicator::ReadIndexResponse {
+            id: 2,
+            index: Some(OperationIndex(1)),
+        },
+    });
     assert_eq!(
         responses(&mut fixture),
         [(1, Ok(2)), (3, Err(ReadIndexError::NoLeader))]
@@ -228,20 +196,15 @@ fn number_of_waiting_reads_is_limited_and_abandoned_reads_make_room() {
         ..ReplicatorCoreConfig::new(NODE)
     };
     let mut fixture = ReplicatorFixture::with(config, 1);
-    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    for id in 1..=3 {
-        request_read_index(&mut fixture, id);
-    }
+    fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
+    assert!(request_read_index(&mut fixture, 1).is_some() && request_read_index(&mut fixture, 2).is_some());
+    assert!(request_read_index(&mut fixture, 3).is_none());
     assert!(matches!(
         responses(&mut fixture)[..],
         [(3, Err(ReadIndexError::Busy(_)))]
     ));
     fixture.handle(ReplicatorCoreEvent::ReadIndexAbandoned { id: ReadIndexId(1) });
-    request_read_index(&mut fixture, 4);
-    // The abandoned request needs no response.
-    respond(&mut fixture, stream, 2, Some(0));
-    respond(&mut fixture, stream, 4, Some(0));
-    assert_eq!(responses(&mut fixture), [(2, Ok(0)), (4, Ok(0))]);
+    assert!(request_read_index(&mut fixture, 4).is_some());
 }
 
 fn queried(

@@ -294,8 +294,6 @@ impl ReplicatorDriver {
                     bytes_max,
                 });
             }
-            // Each read of a cancelled burst would otherwise cause a request to the node.
-            ReplicatorCoreRequest::ReadIndex { response } if response.is_closed() => {}
             ReplicatorCoreRequest::ReadIndex { response } => {
                 self.forget_abandoned_reads();
                 let id = ReadIndexId(self.last_id);
