@@ -1,6 +1,6 @@
 //! The replicator as a pure state machine: events in, effects out. No I/O, no clock, no threads.
 //!
-//! A driver opens it on a [`Disk`](raftlog_storage::Disk), passes events to it, and carries out the returned
+//! A driver opens it on a [`DiskBackend`](raftlog_storage::DiskBackend), passes events to it, and carries out the returned
 //! effects:
 //!
 //! ```

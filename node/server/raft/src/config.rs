@@ -19,7 +19,7 @@ const MILLION: u32 = 1_000_000;
 /// clock error loses, changes or duplicates an operation.
 pub const CLOCK_DRIFT_MAX_MILLIONTHS: u32 = 100_000;
 
-/// Settings of one member. Limits in bytes count [`crate::log::Entry::weight`].
+/// Settings of one member. Limits in bytes count [`crate::log::RaftEntry::weight`].
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
     /// This member's ID.

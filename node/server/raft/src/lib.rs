@@ -14,7 +14,7 @@
 //!
 //! An entry takes this path on the leader:
 //!
-//! 1. The application [appends](Raft::append) it to the in-memory [log](log::Log).
+//! 1. The application [appends](Raft::append) it to the in-memory [log](log::RaftLog).
 //! 2. `flush` returns [`RaftEffect::Persist`] for the own disk and [`RaftEffect::Send`] with AppendEntries for the followers, so
 //!    that all disks write at the same time.
 //! 3. `persisted` and the followers' responses advance match indexes. The leader counts its own log only as far as it is
