@@ -13,6 +13,8 @@ use crate::reason::{self, Retry};
 const FIRST_INDEX: &str = "first_index";
 /// Key in the metadata of `google.rpc.ErrorInfo`: the index of the committed operation.
 const INDEX: &str = "index";
+/// Key in the metadata of `google.rpc.ErrorInfo`: the last expired operation that a call could select.
+const EXPIRED_THROUGH: &str = "expired_through";
 
 /// A status with `ErrorInfo {domain: "raftlog.io", reason}`. `reason` is one of [`crate::reason`].
 pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {
@@ -42,6 +44,22 @@ pub fn no_longer_held(first: u64, message: impl Into<String>) -> Status {
         first,
         message,
     )
+}
+
+/// `OUT_OF_RANGE` for operations that have expired. It has no first index, because a client that went on there would miss kept operations.
+pub fn expired(through: u64, message: impl Into<String>) -> Status {
+    with_index(
+        Code::OutOfRange,
+        reason::OUT_OF_RANGE,
+        EXPIRED_THROUGH,
+        through,
+        message,
+    )
+}
+
+/// The last expired operation, from a status of [`expired`].
+pub fn expired_through_of(status: &Status) -> Option<u64> {
+    index_of(status, reason::OUT_OF_RANGE, EXPIRED_THROUGH)
 }
 
 /// `NOT_EXECUTED` for a submitted operation that is committed at `index`.

@@ -46,7 +46,7 @@ pub const NOT_CAUGHT_UP: &str = "NOT_CAUGHT_UP";
 /// No majority of the new voters responds to the leader. Nothing was changed.
 pub const WOULD_LOSE_QUORUM: &str = "WOULD_LOSE_QUORUM";
 /// The requested operations are no longer in the log, and `first_index` in the metadata is the first index that still is. Or they are
-/// not committed or not executed yet.
+/// not committed or not executed yet. Or they have expired, up to `expired_through` in the metadata.
 pub const OUT_OF_RANGE: &str = "OUT_OF_RANGE";
 /// The operations of this cluster differ from those that were read with a resume token.
 pub const OTHER_PAST: &str = "OTHER_PAST";
