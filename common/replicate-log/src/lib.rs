@@ -9,6 +9,7 @@
 mod consumers;
 mod copied;
 pub mod erasure;
+pub mod expiry;
 mod from_replicator;
 mod hello;
 mod history;
