@@ -11,6 +11,7 @@ pub mod http2;
 #[cfg(feature = "grpc")]
 pub mod only_grpc;
 mod outcomes;
+pub mod rate;
 pub mod reason;
 
 /// Package `raftlog.v1`: messages, clients and servers.

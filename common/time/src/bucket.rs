@@ -5,36 +5,61 @@ use std::time::Duration;
 
 use crate::MonotonicTime;
 
-/// One token, in the millionths that a bucket counts. A rate of one token a second adds one millionth each microsecond.
-const TOKEN: u64 = 1_000_000;
+const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// A token bucket. It counts in millionths of a token, so that no time is lost to rounding.
+/// A token bucket. It divides a token into as many parts as its period has microseconds, so that no time is lost to rounding.
 #[derive(Debug, Clone)]
 pub struct TokenBucket {
     capacity: u64,
-    per_second: u64,
-    millionths: u64,
+    parts_per_token: u64,
+    parts_per_micro: u64,
+    parts: u64,
     filled_at: Option<MonotonicTime>,
 }
 
 impl TokenBucket {
     /// A bucket that holds at most `burst` tokens, is full at first, and gains `per_second` tokens a second.
     pub fn new(burst: u32, per_second: u32) -> Self {
-        let capacity = u64::from(burst) * TOKEN;
+        let capacity = u64::from(burst) * MICROS_PER_SECOND;
         Self {
             capacity,
-            per_second: u64::from(per_second),
-            millionths: capacity,
+            parts_per_token: MICROS_PER_SECOND,
+            parts_per_micro: u64::from(per_second),
+            parts: capacity,
             filled_at: None,
         }
+    }
+
+    /// A bucket that is empty at `now`, and gains `tokens` in each `period`. It holds those of one second, or one token if that is more.
+    pub fn empty(now: MonotonicTime, tokens: u32, period: Duration) -> Self {
+        let parts_per_token = u64::try_from(period.as_micros()).unwrap_or(u64::MAX).max(1);
+        Self {
+            capacity: parts_per_token.max(u64::from(tokens) * MICROS_PER_SECOND),
+            parts_per_token,
+            parts_per_micro: u64::from(tokens),
+            parts: 0,
+            filled_at: Some(now),
+        }
+    }
+
+    /// Takes over the content of a bucket with another rate, as far as it fits.
+    pub fn inherit(&mut self, other: &Self) {
+        let parts =
+            u128::from(other.parts) * u128::from(self.parts_per_token) / u128::from(other.parts_per_token);
+        self.parts = u64::try_from(parts).unwrap_or(u64::MAX).min(self.capacity);
+    }
+
+    /// The number of whole tokens at the time of the last call.
+    pub fn tokens(&self) -> u64 {
+        self.parts / self.parts_per_token
     }
 
     /// Takes a token, if any.
     pub fn take(&mut self, now: MonotonicTime) -> bool {
         self.fill(now);
-        let enough = self.millionths >= TOKEN;
+        let enough = self.parts >= self.parts_per_token;
         if enough {
-            self.millionths -= TOKEN;
+            self.parts -= self.parts_per_token;
         }
         enough
     }
@@ -42,19 +67,20 @@ impl TokenBucket {
     /// When the next token is available; `now` if there is a token already.
     pub fn next(&mut self, now: MonotonicTime) -> MonotonicTime {
         self.fill(now);
-        let missing = TOKEN.saturating_sub(self.millionths);
-        if self.per_second == 0 && missing > 0 {
+        let missing = self.parts_per_token.saturating_sub(self.parts);
+        if self.parts_per_micro == 0 && missing > 0 {
             return MonotonicTime::NEVER;
         }
-        now + Duration::from_micros(missing.div_ceil(self.per_second.max(1)))
+        now + Duration::from_micros(missing.div_ceil(self.parts_per_micro.max(1)))
     }
 
-    fn fill(&mut self, now: MonotonicTime) {
+    /// Adds the tokens up to `now`.
+    pub fn fill(&mut self, now: MonotonicTime) {
         let passed = self.filled_at.map_or(Duration::ZERO, |at| now - at);
         let micros = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX);
-        self.millionths = self
-            .millionths
-            .saturating_add(micros.saturating_mul(self.per_second))
+        self.parts = self
+            .parts
+            .saturating_add(micros.saturating_mul(self.parts_per_micro))
             .min(self.capacity);
         self.filled_at = Some(self.filled_at.map_or(now, |at| at.max(now)));
     }

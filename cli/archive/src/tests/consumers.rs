@@ -135,7 +135,7 @@ async fn restored_consumers_skip_nothing_and_have_their_history() {
     }
 }
 
-/// A consumer with an attempt timeout, a parked queue, a wait, a lease and an update.
+/// A consumer with an attempt timeout, a parked queue, a wait, a postponement, a lease and an update.
 fn with_workers() -> StoredConsumers {
     let settings = ConsumerSettings {
         attempt_timeout_milliseconds: Some(5_000),
@@ -146,6 +146,8 @@ fn with_workers() -> StoredConsumers {
         until: UnixMicros(9),
         blamed: 1,
         expiries: 2,
+        cause: stored::QueueWaitCause::DelayedNack,
+        postponements: 0,
     };
     let waiting = StoredQueueRow {
         is_parked: false,
@@ -162,6 +164,14 @@ fn with_workers() -> StoredConsumers {
         emptied_at: None,
         operations: vec![OperationIndex(3)],
     };
+    let postponed = StoredQueueRow {
+        wait: Some(StoredRetryWait {
+            postponements: 3,
+            ..wait
+        }),
+        ..waiting.clone()
+    };
+    consumer.rows.insert("c".into(), postponed);
     consumer.rows.insert("b".into(), waiting);
     consumer.leases.insert("b".into(), lease);
     consumer.delay_reduction = Some(stored::PendingDeliveryDelayReduction {

@@ -104,6 +104,8 @@ struct ConsumerContext {
     last_erasure: OperationIndex,
     /// `None` below feature level 5, where the node does not report the log time.
     log_clock: Option<LogClock>,
+    /// The wall clock at the latest call. Views use it while there is no log clock.
+    call_clock: LogClock,
     /// The effects that the next poll returns.
     effects: Vec<ConsumerEffect>,
 }
@@ -151,6 +153,7 @@ impl ConsumerCore {
             last_generation: 0,
             last_erasure: OperationIndex(0),
             log_clock: None,
+            call_clock: LogClock::default(),
             effects: Vec::new(),
         };
         Self {
@@ -261,6 +264,10 @@ impl ConsumerCore {
         id: ConsumerCallId,
         call: ConsumerApiCall,
     ) -> ConsumerCallAdmission {
+        self.context.call_clock = LogClock {
+            reported: call.time,
+            reported_at: now,
+        };
         let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
             self.context.respond(id, Err(ConsumerRejection::NotLeading));
             return ConsumerCallAdmission::Accepted;

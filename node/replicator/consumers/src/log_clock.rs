@@ -3,7 +3,7 @@
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 /// The node's latest report of the log time.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LogClock {
     pub(crate) reported: UnixMicros,
     pub(crate) reported_at: MonotonicTime,

@@ -1,10 +1,12 @@
 //! The name and the settings of a consumer, and their limits.
 
+use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::attributes::SUBMITTER_BYTES_MAX;
+use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};
 use raftlog_time::ExponentialBackoff;
@@ -32,6 +34,50 @@ pub enum DeliveryOrder {
     Log,
 }
 
+/// The limits for all workers of a consumer together.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct DeliveryLimits {
+    pub(crate) max_leases: Option<NonZeroU32>,
+    /// It never has 0 operations.
+    pub(crate) max_rate: Option<OperationRate>,
+}
+
+impl DeliveryLimits {
+    /// Returns these limits, overridden by those that a declaration gives.
+    pub(crate) fn with(self, given: &v1::ConsumerSettings) -> Result<Self, ConsumerRejection> {
+        let rate = given
+            .max_rate
+            .as_deref()
+            .map(str::parse::<OperationRate>)
+            .transpose();
+        let rate = rate.map_err(|error| ConsumerRejection::Invalid(format!("max_rate: {error}")))?;
+        Ok(Self {
+            max_leases: given.max_leases.map_or(self.max_leases, NonZeroU32::new),
+            max_rate: rate.or(self.max_rate).filter(|rate| rate.operations() > 0),
+        })
+    }
+
+    /// Settings that have only the limits.
+    pub(crate) fn to_wire(self) -> v1::ConsumerSettings {
+        let rate = self.max_rate.map(|rate| rate.to_string());
+        v1::ConsumerSettings {
+            max_leases: Some(self.max_leases.map_or(0, NonZeroU32::get)),
+            max_rate: Some(rate.unwrap_or_else(|| OperationRate::UNLIMITED.to_owned())),
+            ..Default::default()
+        }
+    }
+
+    /// The name of a limit that is set.
+    pub(crate) fn first_name(self) -> Option<&'static str> {
+        let leases = self.max_leases.map(|_| "max_leases");
+        leases.or(self.max_rate.map(|_| "max_rate"))
+    }
+
+    pub(crate) fn has_any(self) -> bool {
+        self != Self::default()
+    }
+}
+
 /// Valid settings. [`v1::ConsumerSettings`] describes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidatedConsumerSettings {
@@ -49,6 +95,7 @@ pub struct ValidatedConsumerSettings {
     pub(crate) earlier_delay: Option<Duration>,
     /// No declaration changes this, and clients see it in the status.
     pub(crate) is_paused: bool,
+    pub(crate) limits: DeliveryLimits,
     pub(crate) owner: String,
 }
 
@@ -79,6 +126,7 @@ impl ValidatedConsumerSettings {
             delay: Duration::ZERO,
             earlier_delay: None,
             is_paused: false,
+            limits: DeliveryLimits::default(),
             owner,
         }
     }
@@ -109,6 +157,7 @@ impl ValidatedConsumerSettings {
             delay: duration(given.delay_milliseconds).unwrap_or(self.delay),
             earlier_delay: self.earlier_delay,
             is_paused: self.is_paused,
+            limits: self.limits.with(given)?,
             owner: given.owner.as_ref().unwrap_or(&self.owner).clone(),
         };
         require(
@@ -169,6 +218,7 @@ impl ValidatedConsumerSettings {
             owner: Some(self.owner.clone()),
             attempt_timeout_milliseconds: Some(self.attempt_timeout.map_or(0, milliseconds)),
             delay_milliseconds: Some(milliseconds(self.delay)),
+            ..self.limits.to_wire()
         }
     }
 

@@ -25,7 +25,9 @@ const LEASE: u8 = b'l';
 const QUEUE: u8 = b'q';
 /// The first byte of the key of a row with a wait.
 const WAITING_QUEUE: u8 = b'w';
-/// The size of the fields with which both kinds of rows begin: `next u64, time u64, is_parked u8`.
+/// The first byte of the key of a row with a wait, whose value begins with `postponements u32`.
+const POSTPONED_QUEUE: u8 = b'z';
+/// The size of the fields with which all rows begin: `next u64, time u64, is_parked u8`.
 const ROW_START_BYTES: usize = 17;
 /// The rest of a row without attempts and error.
 const NO_ATTEMPTS: [u8; 4] = 0_u32.to_le_bytes();
@@ -59,11 +61,16 @@ impl ReplicatedKvTable {
 fn values_to_forget_workers(group: &TableGroup) -> BTreeMap<Bytes, Option<Bytes>> {
     let mut values = BTreeMap::new();
     for (key, value) in group {
-        match (&key[..], value.get(..ROW_START_BYTES)) {
+        let row_at = if key.starts_with(&[POSTPONED_QUEUE]) {
+            size_of::<u32>()
+        } else {
+            0
+        };
+        match (&key[..], value.get(row_at..row_at + ROW_START_BYTES)) {
             ([UPDATE | SHORTENING | ERASURE] | [LEASE, ..], _) => {
                 values.insert(key.clone(), None);
             }
-            ([WAITING_QUEUE, subject @ ..], Some(start)) => {
+            ([WAITING_QUEUE | POSTPONED_QUEUE, subject @ ..], Some(start)) => {
                 let row_key = [&[QUEUE][..], subject].concat();
                 let row = [start, &NO_ATTEMPTS[..]].concat();
                 values.insert(key.clone(), None);

@@ -13,6 +13,7 @@ pub(crate) mod views;
 use std::sync::Arc;
 
 use raftlog_application::table::KvTableGroupChange;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
@@ -33,6 +34,7 @@ use parts::checkpoints::ConsumerCheckpointTracker;
 use parts::erasures::ConsumerErasureState;
 use parts::exclusions::WorkerSubjectExclusions;
 use parts::fairness::DispatchFairness;
+use parts::limiter::LeaseLimiter;
 use parts::pending_count::ConsumerBacklogCounter;
 use parts::prefetch::PrefetchPolicy;
 use parts::pulls::{WaitingPull, WaitingPulls};
@@ -57,6 +59,7 @@ pub(crate) struct Consumer {
     pulls: WaitingPulls,
     tokens: LeaseTokenIssuer,
     fairness: DispatchFairness,
+    limiter: LeaseLimiter,
     workers: WorkerRegistry,
     exclusions: WorkerSubjectExclusions,
     reservations: LastAttemptWorkerReservations,
@@ -88,6 +91,7 @@ impl Consumer {
             pulls: WaitingPulls::default(),
             tokens: LeaseTokenIssuer::new(context.token_prefix()),
             fairness: DispatchFairness::new(),
+            limiter: LeaseLimiter::default(),
             workers: WorkerRegistry::default(),
             exclusions: WorkerSubjectExclusions::default(),
             reservations: LastAttemptWorkerReservations::default(),
@@ -107,6 +111,8 @@ impl Consumer {
     ) -> Self {
         let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
         ConsumerQueueLoader::of(&mut consumer).load(now, &stored, context);
+        consumer.limiter = LeaseLimiter::empty(now, stored.settings.limits);
+        plant!(NewLeaderHasTokens, consumer.limiter = LeaseLimiter::default());
         consumer.updates = PendingSettingsUpdates::load(&stored);
         consumer.checkpoints = ConsumerCheckpointTracker::load(now, stored);
         consumer
@@ -124,6 +130,7 @@ impl Consumer {
         self.workers.request_review();
         *self = Self {
             pulls: std::mem::take(&mut self.pulls),
+            limiter: std::mem::take(&mut self.limiter),
             workers: std::mem::take(&mut self.workers),
             updates: std::mem::take(&mut self.updates),
             served_since: self.served_since,
@@ -166,7 +173,9 @@ impl Consumer {
     }
 
     fn gives_leases(&self) -> bool {
-        !self.checkpoints.is_held() && !self.settings.is_paused
+        !self.checkpoints.is_held()
+            && !self.settings.is_paused
+            && self.limiter.blocking_limit(&self.backlog.queues).is_none()
     }
 
     /// See [`ConsumerCheckpointTracker::may_have_changed`].
@@ -258,7 +267,9 @@ impl Consumer {
         self.backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
         self.prefetch
             .open_recurring_queues(&mut self.backlog, budget, context);
+        self.limiter.refill(now, self.settings.limits);
         LeaseDispatcher::of(self).serve_pulls(now, budget, context);
+        self.limiter.note_usage(now, &self.backlog.queues);
         self.begin_reads(now, budget, context);
         self.sleep(now);
     }
@@ -288,6 +299,7 @@ impl Consumer {
 
     /// Schedules the next poll for the first timer of any part.
     fn sleep(&mut self, now: MonotonicTime) {
+        let next_token = (!self.pulls.is_empty()).then(|| self.limiter.next_token(now));
         let queues = &self.backlog.queues;
         let admissions = self
             .reservations
@@ -297,6 +309,7 @@ impl Consumer {
             .chain(self.pulls.iter().flat_map(WaitingPull::deadlines))
             .chain(self.reads.deadlines())
             .chain(self.backlog.gap().map(|gap| gap.retry_at))
+            .chain(next_token)
             .chain(admissions);
         self.schedule.sleep(now, times);
     }

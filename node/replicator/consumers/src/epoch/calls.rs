@@ -90,11 +90,14 @@ fn position_of(call: &ConsumerApiCall) -> Result<Option<OperationIndex>, Consume
     Ok(Some(first.saturating_sub(1)))
 }
 
-/// Rejects settings that version 0.3.0 would drop, unless the feature level rules that version out.
+/// Rejects settings that an older version would drop, unless the feature level rules that version out.
 fn check_level(
     settings: &ValidatedConsumerSettings,
     context: &ConsumerContext,
 ) -> Result<(), ConsumerRejection> {
+    if let Some(limit) = settings.limits.first_name() {
+        context.require_open_gate(limit)?;
+    }
     match settings.gated_feature() {
         Some(feature) if !context.has_log_clock() => Err(ConsumerRejection::FeatureUnavailable(feature)),
         _ => Ok(()),

@@ -62,7 +62,7 @@ impl SubjectProgressQuery {
             }
             let view = SubjectProgressView::of(consumer);
             let search = match self.read.as_ref().filter(|(read, _)| view.awaits(read)) {
-                None => Some(view.search(call, &self.subject, commit)),
+                None => Some(view.search(call, &self.subject, commit, context)),
                 Some((_, None)) => return false,
                 Some((read, Some(found))) => view.continue_search(&self.subject, read, found, context),
             };

@@ -218,7 +218,7 @@ impl ConsumerLeaderEpochState {
             }
             ConsumerInfoRequestKind::Queues(request) => {
                 let consumer = find(&request.name)?;
-                Response::Queues(ConsumerStatusView::of(consumer).list_queues(request))
+                Response::Queues(ConsumerStatusView::of(consumer).list_queues(request, context))
             }
             ConsumerInfoRequestKind::All | ConsumerInfoRequestKind::Subject(_) => {
                 let shown = self

@@ -13,9 +13,11 @@
 //! | `d` | `delay u64` in milliseconds, unless it is 0 |
 //! | `r` | a [`PendingDeliveryDelayReduction`] |
 //! | `h` | the byte 1, while the consumer is paused |
+//! | `m` | `max_leases` and `max_rate` as `raftlog.v1.ConsumerSettings`, if there is a limit |
+//! | `z` and the subject of an open queue | `postponements u32`, and a value as for `w`, if the queue has postponements |
 //!
 //! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 rejects them. The delay has a key of its own
-//! because that version would drop an unknown setting silently, and deliver early.
+//! because that version would drop an unknown setting silently, and deliver early. The keys from `m` on need feature level 6.
 
 mod values;
 
@@ -34,9 +36,10 @@ use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::settings::{ValidatedConsumerSettings, check_name, milliseconds};
+use crate::settings::{DeliveryLimits, ValidatedConsumerSettings, check_name, milliseconds};
 pub use values::{
-    PendingDeliveryDelayReduction, PendingFilterUpdate, StoredLease, StoredQueueRow, StoredRetryWait,
+    PendingDeliveryDelayReduction, PendingFilterUpdate, QueueWaitCause, StoredLease, StoredQueueRow,
+    StoredRetryWait,
 };
 use values::{decode_delay, encode_delay};
 
@@ -47,8 +50,10 @@ const ERASURE: &[u8] = b"e";
 const DELAY: &[u8] = b"d";
 const DELAY_REDUCTION: &[u8] = b"r";
 const PAUSED: &[u8] = b"h";
+const LIMITS: &[u8] = b"m";
 const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
+const POSTPONED_QUEUE: u8 = b'z';
 const LEASE: u8 = b'l';
 
 /// The size of a row in a checkpoint, without subject, wait and error.
@@ -150,6 +155,8 @@ impl StoredConsumer {
                 .attempt_timeout_milliseconds
                 .take_if(|timeout| *timeout == 0);
             settings.delay_milliseconds = self.settings.earlier_delay.map(milliseconds);
+            settings.max_leases = None;
+            settings.max_rate = None;
             values.insert(SETTINGS.into(), Some(settings.encode_to_vec().into()));
         }
         if before.is_none_or(|before| before.position != self.position) {
@@ -176,6 +183,11 @@ impl StoredConsumer {
         if before.map_or(Duration::ZERO, |before| before.settings.delay) != delay {
             values.insert(DELAY.into(), (!delay.is_zero()).then(|| encode_delay(delay)));
         }
+        let limits = self.settings.limits;
+        if before.map(|before| before.settings.limits).unwrap_or_default() != limits {
+            let value = limits.has_any().then(|| limits.to_wire().encode_to_vec().into());
+            values.insert(LIMITS.into(), value);
+        }
         let is_paused = self.settings.is_paused;
         if before.is_some_and(|before| before.settings.is_paused) != is_paused {
             values.insert(PAUSED.into(), is_paused.then(|| Bytes::from_static(&[1])));
@@ -188,7 +200,7 @@ impl StoredConsumer {
         }
         for (subject, earlier) in before.iter().flat_map(|before| &before.rows) {
             plant!(ClosedQueueStaysStored if !self.rows.contains_key(subject), continue);
-            let keeps_key = |row: &StoredQueueRow| row.wait.is_some() == earlier.wait.is_some();
+            let keeps_key = |row: &StoredQueueRow| row_kind(row) == row_kind(earlier);
             if !self.rows.get(subject).is_some_and(keeps_key) {
                 values.insert(row_key(subject, earlier), None);
             }
@@ -250,6 +262,7 @@ impl StoredConsumer {
                 DELAY,
                 DELAY_REDUCTION,
                 PAUSED,
+                LIMITS,
             ]
             .contains(&&**key)
             {
@@ -275,6 +288,10 @@ impl StoredConsumer {
                 .rows
                 .insert(subject, StoredQueueRow::decode_with_wait(value)?)
                 .is_none(),
+            POSTPONED_QUEUE => self
+                .rows
+                .insert(subject, StoredQueueRow::decode_postponed(value)?)
+                .is_none(),
             LEASE => self.leases.insert(subject, StoredLease::decode(value)?).is_none(),
             _ => false,
         };
@@ -290,6 +307,10 @@ fn decode_settings(group: &TableGroup) -> Option<ValidatedConsumerSettings> {
         .map_or(Some(Duration::ZERO), |value| decode_delay(value))?;
     settings.earlier_delay = given.delay_milliseconds.map(Duration::from_millis);
     settings.is_paused = group.contains_key(PAUSED);
+    let limits = group.get(LIMITS).cloned().unwrap_or_default();
+    plant!(LimitsNotLoaded, let limits = Bytes::new());
+    let limits = v1::ConsumerSettings::decode(limits).ok()?;
+    settings.limits = DeliveryLimits::default().with(&limits).ok()?;
     Some(settings)
 }
 
@@ -304,7 +325,15 @@ fn key(kind: u8, subject: &str) -> Bytes {
 }
 
 fn row_key(subject: &str, row: &StoredQueueRow) -> Bytes {
-    key(if row.wait.is_some() { WAITING_QUEUE } else { QUEUE }, subject)
+    key(row_kind(row), subject)
+}
+
+fn row_kind(row: &StoredQueueRow) -> u8 {
+    match row.wait {
+        None => QUEUE,
+        Some(wait) if wait.postponements > 0 => POSTPONED_QUEUE,
+        Some(_) => WAITING_QUEUE,
+    }
 }
 
 /// The size of a lease in a checkpoint.

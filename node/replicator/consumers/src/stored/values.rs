@@ -16,6 +16,10 @@ use crate::filter;
 use crate::settings::{DELAY_MAX, LEASE_TIMEOUTS, milliseconds};
 use crate::worker_name::WorkerName;
 
+/// The bits of a stored `blamed` from this one on have the cause of the wait.
+const CAUSE_SHIFT: u32 = 30;
+const BLAMED_MAX: u32 = (1 << CAUSE_SHIFT) - 1;
+
 /// The stored state of an open queue: `next u64, time u64, is_parked u8, attempts u32`, the fields of its [`StoredRetryWait`] if it has one, and the
 /// error.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,13 +32,26 @@ pub struct StoredQueueRow {
     pub is_parked: bool,
     /// The number of failed attempts. It is stored for the oldest parked queues and for those with a `wait`, and is 0 for all others.
     pub attempts: u32,
-    /// Set if the last failure of the queue began a long wait, which may have ended since.
+    /// Set if the queue has postponements, or its last failure began a long wait. The wait may have ended since.
     pub wait: Option<StoredRetryWait>,
     /// Why the last attempt has failed. It is stored only for the oldest queues that are parked or have a `wait`.
     pub error: String,
 }
 
-/// A long wait after a failure: `until u64, blamed u32, expiries u8`.
+/// The reason for a queue's latest wait. Only a failure is reported as a problem.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum QueueWaitCause {
+    /// An attempt has failed, or the queue has not waited since its last progress.
+    #[default]
+    Failure = 0,
+    /// A nack with a delay and without an error, which counts as an attempt.
+    DelayedNack = 1,
+    /// A postponement, which counts as no attempt.
+    Postponement = 2,
+}
+
+/// A wait for the next attempt: `until u64, blamed u32, expiries u8`. The two highest bits of `blamed` have the cause, and are 0 below
+/// feature level 6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredRetryWait {
     /// The log time at which it ends.
@@ -43,6 +60,10 @@ pub struct StoredRetryWait {
     pub blamed: u32,
     /// The number of the queue's leases that have expired in a row.
     pub expiries: u8,
+    /// Why the queue waits.
+    pub cause: QueueWaitCause,
+    /// The number of postponements since the queue last made progress. Unless it is 0, it precedes the row.
+    pub postponements: u32,
 }
 
 /// A lease that was running at a planned stop: the token and the worker as short texts, `pull u64, since u64, timeout u64` in
@@ -87,13 +108,16 @@ pub struct PendingDeliveryDelayReduction {
 impl StoredQueueRow {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(ROW_BYTES + self.error.len());
+        if let Some(wait) = self.wait.filter(|wait| wait.postponements > 0) {
+            out.put_u32_le(wait.postponements);
+        }
         out.put_u64_le(self.next.0);
         out.put_u64_le(self.time.0);
         out.put_u8(self.is_parked.into());
         out.put_u32_le(self.attempts);
         if let Some(wait) = self.wait {
             out.put_u64_le(wait.until.0);
-            out.put_u32_le(wait.blamed);
+            out.put_u32_le(wait.blamed.min(BLAMED_MAX) | ((wait.cause as u32) << CAUSE_SHIFT));
             out.put_u8(wait.expiries);
         }
         out.put_slice(self.error.as_bytes());
@@ -108,12 +132,28 @@ impl StoredQueueRow {
 
     pub(super) fn decode_with_wait(mut from: &[u8]) -> Option<Self> {
         let mut row = Self::decode_start(&mut from)?;
+        let until = UnixMicros(from.try_get_u64_le().ok()?);
+        let blamed = from.try_get_u32_le().ok()?;
+        let cause = match blamed >> CAUSE_SHIFT {
+            1 => QueueWaitCause::DelayedNack,
+            2 => QueueWaitCause::Postponement,
+            _ => QueueWaitCause::Failure,
+        };
         row.wait = Some(StoredRetryWait {
-            until: UnixMicros(from.try_get_u64_le().ok()?),
-            blamed: from.try_get_u32_le().ok()?,
+            until,
+            blamed: blamed & BLAMED_MAX,
             expiries: from.try_get_u8().ok()?,
+            cause,
+            postponements: 0,
         });
         str::from_utf8(from).ok()?.clone_into(&mut row.error);
+        Some(row)
+    }
+
+    pub(super) fn decode_postponed(mut from: &[u8]) -> Option<Self> {
+        let postponements = from.try_get_u32_le().ok().filter(|count| *count > 0)?;
+        let mut row = Self::decode_with_wait(from)?;
+        row.wait.as_mut()?.postponements = postponements;
         Some(row)
     }
 

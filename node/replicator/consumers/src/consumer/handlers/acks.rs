@@ -18,12 +18,14 @@ use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::lease::QueueLease;
+use crate::consumer::parts::limiter::has_free_slot;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, truncated};
 use crate::consumer::parts::queues::TIMED_LISTS;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
-use crate::settings::{ValidatedConsumerSettings, milliseconds};
+use crate::settings::{ValidatedConsumerSettings, WAIT_MAX, milliseconds};
+use crate::stored::QueueWaitCause;
 
 const ACKS_MAX: usize = 4_096;
 const TOKEN_BYTES_MAX: usize = 256;
@@ -78,19 +80,24 @@ impl<'a> AckHandler<'a> {
                 "action is ack, nack, park, release or extend",
             )?;
             require(
+                ack.postpone_milliseconds <= Some(milliseconds(WAIT_MAX)),
+                "the delay of a postponement is at most 24 hours",
+            )?;
+            require(
                 ack.delay_milliseconds <= Some(milliseconds(DELAY_MAX)),
                 "delay is at most 1 hour",
             )?;
         }
         self.schedule.activate(now, self.backlog);
         self.fairness.account_retries(now, self.backlog, context);
+        let postponed = acks.iter().any(|ack| postponement_of(ack, context).is_some());
         let mut lost = Vec::new();
         for ack in acks {
             if !self.apply_ack(now, &ack, context) {
                 lost.push(ack.token);
             }
         }
-        Ok(AcknowledgeResponse { lost })
+        Ok(AcknowledgeResponse { lost, postponed })
     }
 
     /// Applies one acknowledgement. Returns false if its lease is lost: the token is unknown, or the queue has moved on without it.
@@ -130,7 +137,7 @@ impl<'a> AckHandler<'a> {
         true
     }
 
-    /// Restarts the timeout of a lease. Returns false if its attempt has timed out instead.
+    /// Restarts the timeout of a lease. Returns false if its attempt has timed out instead, or if it has expired and its slot is taken.
     fn extend_lease(
         &mut self,
         now: MonotonicTime,
@@ -140,12 +147,20 @@ impl<'a> AckHandler<'a> {
     ) -> bool {
         let ready = self.backlog.queues.next_turn();
         let settings = self.settings;
+        let has_slot = has_free_slot(settings.limits, &self.backlog.queues);
+        plant!(ExtensionNeedsNoSlot, let has_slot = true);
         let is_extended = self.backlog.queues.edit(subject, |queue| {
-            let done = queue.finish(now, OperationIndex(ack.done_through));
-            self.pending.record_done(done);
+            let may_run = queue.is_leased() || has_slot;
+            if may_run {
+                let done = queue.finish(now, OperationIndex(ack.done_through));
+                self.pending.record_done(done);
+            }
             let lease = queue.lease.as_ref()?;
             let attempt_timeout = settings.attempt_timeout;
             if attempt_timeout.is_none_or(|timeout| now < lease.progress_at + timeout) {
+                if !may_run {
+                    return Some(false);
+                }
                 let until = now + settings.lease_timeout.max(lease.grant.timeout);
                 queue.state = ActiveDeliveryQueueState::Leased { until };
                 record_blocking_error(queue, &ack.error);
@@ -207,7 +222,9 @@ impl<'a> AckHandler<'a> {
             };
             // If the lease has expired, the queue waits or is parked for that failure. A release without progress leaves it so.
             let keeps_failure = action == LeaseAction::Release && done == 0 && !queue.is_leased();
-            if has_failed {
+            if let Some(wait) = postponement_of(ack, context).filter(|_| has_operations) {
+                postpone(queue, now + wait, &ack.error, context);
+            } else if has_failed {
                 fail_as_reported(now, queue, ack, settings, context);
             } else if !keeps_failure {
                 queue.state = ready;
@@ -250,6 +267,36 @@ impl<'a> AckHandler<'a> {
 fn record_blocking_error(queue: &mut OpenQueue, error: &str) {
     if !error.is_empty() && queue.has_leased_operations() {
         queue.error = truncated(error, ERROR_BYTES_MAX);
+        queue.wait_cause = QueueWaitCause::Failure;
+    }
+}
+
+/// The wait that an acknowledgement asks for, if it is a postponement. While the feature gate is closed, it is only a nack.
+fn postponement_of(ack: &Acknowledgement, context: &ConsumerContext) -> Option<Duration> {
+    let wait = Duration::from_millis(ack.postpone_milliseconds?);
+    (ack.action() == LeaseAction::Nack && context.gate.is_open()).then_some(wait)
+}
+
+/// Has a queue wait without counting an attempt. Even a short wait is stored, because the handler relies on it and on the count.
+fn postpone(queue: &mut OpenQueue, until: MonotonicTime, reason: &str, context: &ConsumerContext) {
+    if queue.state == ActiveDeliveryQueueState::Parked && queue.failures > 0 {
+        // The expiry of this lease has used up the attempts.
+        return;
+    }
+    plant!(PostponementCountsAttempt, queue.failures += 1);
+    queue.postponements = queue.postponements.saturating_add(1);
+    queue.wait_cause = QueueWaitCause::Postponement;
+    queue.error = truncated(reason, ERROR_BYTES_MAX);
+    queue.state = ActiveDeliveryQueueState::Waiting { until };
+    queue.long_wait_until = context.log_clock.map(|clock| clock.time_at(until));
+    plant!(PostponementNotStored, queue.long_wait_until = None);
+    note_survival(queue);
+}
+
+/// Notes that the worker has survived the queue's lease.
+fn note_survival(queue: &mut OpenQueue) {
+    if !queue.is_suspect() {
+        queue.expiries = 0;
     }
 }
 
@@ -264,14 +311,14 @@ fn fail_as_reported(
     queue.fail();
     queue.blame();
     queue.error = truncated(&ack.error, ERROR_BYTES_MAX);
-    if !queue.is_suspect() {
-        // The worker has survived this attempt.
-        queue.expiries = 0;
-    }
+    note_survival(queue);
     if ack.action() == LeaseAction::Park {
         queue.state = ActiveDeliveryQueueState::Parked;
     } else {
         let delay = ack.delay_milliseconds.map(Duration::from_millis);
+        if delay.is_some() && ack.error.is_empty() {
+            queue.wait_cause = QueueWaitCause::DelayedNack;
+        }
         await_retry(now, queue, delay, settings, context);
     }
 }
@@ -309,6 +356,8 @@ fn await_retry(
     let wait = delay.unwrap_or_else(|| settings.backoff(queue.failures, context.random.random()));
     let until = now + wait;
     queue.state = ActiveDeliveryQueueState::Waiting { until };
-    let log_clock = context.log_clock.filter(|_| wait >= LONG_WAIT);
+    let log_clock = context
+        .log_clock
+        .filter(|_| wait >= LONG_WAIT || queue.postponements > 0);
     queue.long_wait_until = log_clock.map(|clock| clock.time_at(until));
 }

@@ -74,7 +74,7 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             let has_failed = match queue.state {
                 ActiveDeliveryQueueState::Parked | ActiveDeliveryQueueState::Waiting { .. } => true,
                 ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Scheduled { .. } => {
-                    queue.failures > 0
+                    queue.is_retry()
                 }
                 ActiveDeliveryQueueState::Leased { .. } => request.force,
                 ActiveDeliveryQueueState::Held { .. } => false,

@@ -15,6 +15,7 @@ use crate::consumer::parts::backlog::{BacklogOperationPlacement, CacheFullPolicy
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::lease::QueueLeaseGrant;
+use crate::consumer::parts::limiter::LeaseLimiter;
 use crate::consumer::parts::prefetch::PrefetchPolicy;
 use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls, pull_response};
 use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
@@ -46,6 +47,7 @@ pub(crate) struct LeaseDispatcher<'a> {
     pulls: &'a mut WaitingPulls,
     tokens: &'a mut LeaseTokenIssuer,
     fairness: &'a mut DispatchFairness,
+    limiter: &'a mut LeaseLimiter,
     workers: &'a mut WorkerRegistry,
     reservations: &'a mut LastAttemptWorkerReservations,
 }
@@ -61,9 +63,14 @@ impl<'a> LeaseDispatcher<'a> {
             pulls: &mut consumer.pulls,
             tokens: &mut consumer.tokens,
             fairness: &mut consumer.fairness,
+            limiter: &mut consumer.limiter,
             workers: &mut consumer.workers,
             reservations: &mut consumer.reservations,
         }
+    }
+
+    fn may_lease(&self) -> bool {
+        self.gives_leases && self.limiter.blocking_limit(&self.backlog.queues).is_none()
     }
 
     fn eligibility(&self) -> PullEligibility<'_> {
@@ -91,7 +98,7 @@ impl<'a> LeaseDispatcher<'a> {
         // The filters for which a pull has found nothing. `None` stands for the consumer's own.
         let mut exhausted = Vec::new();
         let mut at = 0;
-        while let Some(pull) = self.pulls.get(at).filter(|_| self.gives_leases) {
+        while let Some(pull) = self.pulls.get(at).filter(|_| self.may_lease()) {
             let is_exhausted = exhausted.contains(&None) || exhausted.contains(&pull.filter);
             if is_exhausted {
                 at += 1;
@@ -149,9 +156,10 @@ impl<'a> LeaseDispatcher<'a> {
             self.backlog.pass_open_queues(budget, CacheFullPolicy::Pass);
         }
         while leases.len() < pull.leases_max
+            && self.may_lease()
             && let Some(subject) = self.choose_queue(now, pull, &mut skipped, budget, context)
         {
-            if self.backlog.postpone_if_scheduled(&subject, due_through) {
+            if self.backlog.wait_if_scheduled(&subject, due_through) {
                 continue;
             }
             let wanted = self.fill_queue(&subject, pull, budget, context);
@@ -192,6 +200,7 @@ impl<'a> LeaseDispatcher<'a> {
         subject: &Arc<str>,
         count: usize,
     ) -> Option<v1::Lease> {
+        self.limiter.count_lease(now);
         let number = self.tokens.issue();
         let token = self.tokens.token_of(number);
         let terms = QueueLeaseGrant {
@@ -205,6 +214,7 @@ impl<'a> LeaseDispatcher<'a> {
             token,
             subject: subject.to_string(),
             attempt: queue.failures.saturating_add(1),
+            postponements: queue.postponements,
             operations: queue.lease(now, terms, count),
         })
     }
@@ -290,8 +300,10 @@ impl<'a> LeaseDispatcher<'a> {
         budget: usize,
         context: &ConsumerContext,
     ) -> usize {
+        let has_rate = self.settings.limits.max_rate.is_some();
+        plant!(RateCountsLeases, let has_rate = false);
         while let Some(queue) = self.backlog.queues.get(subject) {
-            if queue.next <= queue.single_through {
+            if has_rate || queue.next <= queue.single_through {
                 return 1;
             }
             let wants_more = queue.cached.len() < pull.operations_max

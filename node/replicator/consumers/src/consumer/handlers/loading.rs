@@ -86,6 +86,8 @@ impl<'a> ConsumerQueueLoader<'a> {
         } else if let Some(wait) = row.wait {
             queue.blamed = wait.blamed;
             queue.expiries = wait.expiries;
+            queue.wait_cause = wait.cause;
+            queue.postponements = wait.postponements;
             queue.long_wait_until = Some(wait.until);
             let left = context.log_clock.map(|clock| wait.until - clock.time_at(now));
             plant!(StoredWaitIgnored, let left = None);

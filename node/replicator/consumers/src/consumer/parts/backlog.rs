@@ -301,7 +301,7 @@ impl DeliveryBacklog {
     }
 
     /// Has a queue that was chosen for a lease wait if its next operation is not due. Returns whether it waits.
-    pub(crate) fn postpone_if_scheduled(&mut self, subject: &Arc<str>, due_through: UnixMicros) -> bool {
+    pub(crate) fn wait_if_scheduled(&mut self, subject: &Arc<str>, due_through: UnixMicros) -> bool {
         let first = self.queues.get(subject).and_then(|queue| queue.cached.front());
         let Some(time) = first
             .map(CachedOperation::time)

@@ -1,6 +1,6 @@
 //! Decides whose turn it is among new queues, ready queues and retries.
 //!
-//! A lease is a **retry** if the last attempt of its queue has failed, and otherwise a **first attempt**.
+//! A lease is a **retry** if the last attempt of its queue has failed or was postponed, and otherwise a **first attempt**.
 //!
 //! No queue starves: leases alternate between the next queue that is not open yet and the open queue that has been ready longest. While
 //! first attempts wait, retries get at most a quarter of the leased time.

@@ -6,6 +6,7 @@ pub(super) mod erasures;
 pub(super) mod exclusions;
 pub(super) mod fairness;
 pub(super) mod lease;
+pub(super) mod limiter;
 pub(super) mod pending_count;
 pub(super) mod prefetch;
 pub(super) mod pulls;

@@ -194,5 +194,6 @@ pub(crate) fn pull_response(settings: &ValidatedConsumerSettings, leases: Vec<v1
     Response::Pull(v1::PullResponse {
         leases,
         lease_timeout_milliseconds: milliseconds(settings.lease_timeout),
+        limited: settings.limits.has_any(),
     })
 }

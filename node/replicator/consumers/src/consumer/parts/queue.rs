@@ -15,6 +15,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::lease::{QueueLease, QueueLeaseGrant};
+use crate::stored::QueueWaitCause;
 use crate::worker_name::WorkerName;
 
 /// A queue is a [suspect](crate::consumer::handlers::suspects) after this many expiries in a row.
@@ -49,7 +50,7 @@ pub(crate) enum ActiveDeliveryQueueState {
     Ready { turn: u64 },
     /// A worker has a lease, which expires at this time.
     Leased { until: MonotonicTime },
-    /// The queue becomes ready at this time: after the backoff of a failure, or to look again for operations that are gone.
+    /// The queue becomes ready at this time: after a backoff or postponement, or to look again for operations that are gone.
     Waiting { until: MonotonicTime },
     /// The queue becomes ready when its next operation, which has this time, is due.
     Scheduled { time: UnixMicros },
@@ -90,7 +91,11 @@ pub(crate) struct OpenQueue {
     pub(crate) blamed: u32,
     /// The number of leases of named workers that have expired in a row.
     pub(crate) expiries: u8,
-    /// If the last failure began a long wait: the log time at which that ends.
+    /// Postponements since the last progress or retry.
+    pub(crate) postponements: u32,
+    /// It outlasts the wait, until the next failure or progress.
+    pub(crate) wait_cause: QueueWaitCause,
+    /// If the last wait was long, or the queue has postponements: the log time at which that wait ends.
     pub(crate) long_wait_until: Option<UnixMicros>,
     /// Why the last attempt has failed, or why its worker is blocked.
     pub(crate) error: String,
@@ -131,6 +136,8 @@ impl OpenQueue {
             failures: 0,
             blamed: 0,
             expiries: 0,
+            postponements: 0,
+            wait_cause: QueueWaitCause::default(),
             long_wait_until: None,
             error: String::new(),
             failed_worker: None,
@@ -161,7 +168,7 @@ impl OpenQueue {
 
     /// Whether its operations are likely to be leased soon, so that it pays to cache them.
     pub(crate) fn is_healthy(&self) -> bool {
-        self.failures == 0
+        !self.is_retry()
             && !self.is_unserved
             && matches!(
                 self.state,
@@ -187,9 +194,21 @@ impl OpenQueue {
         self.expiries >= SUSPECT_EXPIRIES
     }
 
-    /// Whether an attempt of its next operation has failed.
+    /// Whether a lease of its next operation has failed, or was postponed.
+    pub(crate) fn is_retry(&self) -> bool {
+        self.failures > 0 || self.postponements > 0
+    }
+
+    /// Whether the queue waits for the end of a postponement.
+    pub(crate) fn is_postponed(&self) -> bool {
+        self.wait_cause == QueueWaitCause::Postponement
+            && matches!(self.state, ActiveDeliveryQueueState::Waiting { .. })
+            && self.retained_from.is_none()
+    }
+
+    /// Whether a worker has had its next operation, and has failed, postponed or parked it.
     pub(crate) fn has_failed(&self) -> bool {
-        self.failures > 0 || self.state == ActiveDeliveryQueueState::Parked
+        self.is_retry() || self.state == ActiveDeliveryQueueState::Parked
     }
 
     /// Caches the first operation of the queue after `read_through`.
@@ -271,6 +290,8 @@ impl OpenQueue {
         self.failures = 0;
         self.blamed = 0;
         self.expiries = 0;
+        self.postponements = 0;
+        self.wait_cause = QueueWaitCause::default();
         self.long_wait_until = None;
         self.error = String::new();
         self.failed_worker = None;
@@ -318,6 +339,7 @@ impl OpenQueue {
 
     /// Counts the lease as a failed attempt. Returns false if it was already counted.
     pub(crate) fn fail(&mut self) -> bool {
+        self.wait_cause = QueueWaitCause::Failure;
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.has_failed) else {
             return false;
         };

@@ -23,7 +23,7 @@ pub(crate) const TIMED_LISTS: [DeliveryQueueSchedulingClass; 3] = [
 pub(crate) enum DeliveryQueueSchedulingClass {
     /// The queue can be leased for a first attempt.
     FirstAttempt,
-    /// The queue can be leased again after a failure.
+    /// The queue can be leased again after a failure or a postponement.
     Retry,
     /// Like `Retry`, for a suspect.
     Suspect,
@@ -68,8 +68,7 @@ pub(crate) struct WorkerLoad {
 
 impl DeliveryQueueIndexEntry {
     fn of(queue: &OpenQueue) -> Self {
-        let has_failed = queue.failures > 0;
-        let listed = match (queue.state, has_failed) {
+        let listed = match (queue.state, queue.is_retry()) {
             (ActiveDeliveryQueueState::Ready { .. }, _) if queue.is_unserved => None,
             (ActiveDeliveryQueueState::Ready { turn }, _) if queue.retained_from.is_some() => {
                 (!queue.is_reading).then_some((DeliveryQueueSchedulingClass::Gone, turn))

@@ -10,6 +10,7 @@ use crate::ConsumerContext;
 use crate::api::{ConsumerRejection, require};
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
+use crate::consumer::parts::limiter::LeaseLimiter;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::pulls::WaitingPulls;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
@@ -18,6 +19,7 @@ use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::{Consumer, delay};
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, milliseconds};
+use crate::stored::QueueWaitCause;
 use crate::worker_name::WorkerName;
 
 const LISTED_DEFAULT: usize = 1_000;
@@ -50,6 +52,25 @@ pub(crate) fn state_of(queue: &OpenQueue) -> QueueState {
     }
 }
 
+/// When the wait of a queue ends, or 0 if it does not wait.
+pub(crate) fn next_attempt_time(
+    queue: &OpenQueue,
+    settings: &ValidatedConsumerSettings,
+    context: &ConsumerContext,
+) -> UnixMicros {
+    let clock = context.log_clock.unwrap_or(context.call_clock);
+    match queue.state {
+        ActiveDeliveryQueueState::Waiting { until } => {
+            let stored = queue.long_wait_until.filter(|_| queue.retained_from.is_none());
+            stored.unwrap_or_else(|| clock.time_at(until))
+        }
+        ActiveDeliveryQueueState::Scheduled { time } => delay::due_time(settings, time),
+        // The queue is looking for operations that are gone.
+        _ if state_of(queue) == QueueState::Waiting => clock.time_at(context.call_clock.reported_at),
+        _ => UnixMicros(0),
+    }
+}
+
 pub(crate) struct ConsumerStatusView<'a> {
     served_since: MonotonicTime,
     name: &'a Arc<str>,
@@ -58,6 +79,7 @@ pub(crate) struct ConsumerStatusView<'a> {
     reads: &'a ConsumerReadState,
     pending: &'a ConsumerBacklogCounter,
     pulls: &'a WaitingPulls,
+    limiter: &'a LeaseLimiter,
     exclusions: &'a WorkerSubjectExclusions,
     updates: &'a PendingSettingsUpdates,
     schedule: &'a ConsumerWakeupSchedule,
@@ -73,6 +95,7 @@ impl<'a> ConsumerStatusView<'a> {
             reads: &consumer.reads,
             pending: &consumer.pending,
             pulls: &consumer.pulls,
+            limiter: &consumer.limiter,
             exclusions: &consumer.exclusions,
             updates: &consumer.updates,
             schedule: &consumer.schedule,
@@ -116,8 +139,9 @@ impl<'a> ConsumerStatusView<'a> {
     /// Whether a queue that is not parked has failed, has a blocked worker, or waits for a hung worker.
     fn is_failing(&self, subject: &str, queue: &OpenQueue) -> bool {
         let waits_for_worker = !queue.is_leased() && self.exclusions.worker_of(subject).is_some();
-        queue.state != ActiveDeliveryQueueState::Parked
-            && (queue.failures > 0 || !queue.error.is_empty() || waits_for_worker)
+        let has_problem =
+            queue.wait_cause == QueueWaitCause::Failure && (queue.failures > 0 || !queue.error.is_empty());
+        queue.state != ActiveDeliveryQueueState::Parked && (has_problem || waits_for_worker)
     }
 
     fn failing_queues(&self) -> impl Iterator<Item = (&Arc<str>, &OpenQueue)> {
@@ -125,7 +149,7 @@ impl<'a> ConsumerStatusView<'a> {
         queues.filter(|(subject, queue)| self.is_failing(subject, queue))
     }
 
-    fn causes(&self) -> v1::ConsumerCauses {
+    fn causes(&self, context: &ConsumerContext) -> v1::ConsumerCauses {
         let oldest_failing = self.failing_queues().min_by_key(|(_, queue)| queue.next);
         let leased = self
             .backlog
@@ -135,14 +159,25 @@ impl<'a> ConsumerStatusView<'a> {
             .filter(|(_, queue)| queue.is_leased());
         let longest_leased =
             leased.min_by_key(|(_, queue)| queue.running_lease().map(|lease| lease.grant.since));
+        let postponed = self
+            .backlog
+            .queues
+            .all()
+            .iter()
+            .filter(|(_, queue)| queue.is_postponed());
+        let oldest_postponed = postponed.min_by_key(|(_, queue)| queue.next);
         v1::ConsumerCauses {
-            oldest_failing: oldest_failing.map(|(subject, queue)| self.describe_queue(subject, queue)),
-            longest_leased: longest_leased.map(|(subject, queue)| self.describe_queue(subject, queue)),
+            oldest_failing: oldest_failing
+                .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
+            longest_leased: longest_leased
+                .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
             unserved: self.backlog.unserved_entries(self.settings),
+            oldest_postponed: oldest_postponed
+                .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
         }
     }
 
-    fn describe_queue(&self, subject: &str, queue: &OpenQueue) -> v1::Queue {
+    fn describe_queue(&self, subject: &str, queue: &OpenQueue, context: &ConsumerContext) -> v1::Queue {
         let terms = queue.running_lease().map(|lease| &lease.grant);
         let waits_for = self.exclusions.worker_of(subject).filter(|_| !queue.is_leased());
         v1::Queue {
@@ -156,6 +191,9 @@ impl<'a> ConsumerStatusView<'a> {
             leased_since_micros: terms.map_or(0, |terms| terms.since.0),
             waits_for: waits_for.map_or("", WorkerName::as_str).to_owned(),
             suspect: queue.is_suspect(),
+            postponed: queue.is_postponed(),
+            postponements: queue.postponements,
+            next_attempt_time_micros: next_attempt_time(queue, self.settings, context).0,
         }
     }
 
@@ -173,8 +211,12 @@ impl<'a> ConsumerStatusView<'a> {
         queues.map(|queue| (queue.next, queue.time)).min()
     }
 
+    /// The operation that has been due longest, and since when. A postponed operation is due from the end of its wait.
     fn oldest_pending(&self, context: &ConsumerContext) -> Option<(OperationIndex, UnixMicros)> {
-        let in_queues = self.oldest_in_queues(|queue| !delay::is_scheduled(queue, self.settings, context));
+        let in_queues = self.oldest_in_queues(|queue| {
+            queue.wait_cause != QueueWaitCause::Postponement
+                && !delay::is_scheduled(queue, self.settings, context)
+        });
         let ahead = self
             .backlog
             .read_ahead
@@ -185,7 +227,39 @@ impl<'a> ConsumerStatusView<'a> {
             .backlog
             .out_of_range()
             .map(|_| (self.backlog.position() + 1, UnixMicros(0)));
-        in_queues.or(ahead).or(gone)
+        let oldest = in_queues.or(ahead).or(gone);
+        let oldest = oldest.map(|(index, time)| (index, delay::due_time(self.settings, time)));
+        let queues = self.backlog.queues.all().values();
+        let resumed = queues
+            .filter(|queue| queue.wait_cause == QueueWaitCause::Postponement && !queue.is_postponed())
+            .filter_map(|queue| Some((queue.next, queue.long_wait_until?)));
+        oldest.into_iter().chain(resumed).min_by_key(|(_, due)| *due)
+    }
+
+    /// Adds the figures about postponements and limits to a status that has all others.
+    fn describe_limits(&self, now: MonotonicTime, status: &mut v1::ConsumerStatus) {
+        let queues = &self.backlog.queues;
+        let postponed = || queues.all().values().filter(|queue| queue.is_postponed());
+        status.postponed = u32::try_from(postponed().count()).unwrap_or(u32::MAX);
+        if let Some((index, time)) =
+            self.oldest_in_queues(|queue| queue.wait_cause == QueueWaitCause::Postponement)
+        {
+            status.oldest_postponed_index = index.0;
+            status.oldest_postponed_time_micros = time.0;
+        }
+        let postponed_operations = match self.settings.order {
+            DeliveryOrder::Log if status.postponed > 0 => i64::MAX,
+            _ => postponed().map(|queue| queue.depth.count).sum(),
+        };
+        let unblocked = status
+            .pending_unparked
+            .map(|it| it.saturating_sub_signed(postponed_operations));
+        status.pending_runnable = unblocked.map(|it| it.min(self.limiter.concurrency_max(queues)));
+        let has_work =
+            status.ready > 0 || queues.cached_bytes() > 0 || self.backlog.read_ahead.first().is_some();
+        if has_work && !status.paused {
+            status.set_limited_by(self.limiter.reached_limit(now).unwrap_or_default());
+        }
     }
 
     /// Returns the settings and the status, as clients get them.
@@ -226,7 +300,7 @@ impl<'a> ConsumerStatusView<'a> {
         let is_out_of_range = self.backlog.out_of_range().is_some();
         if let Some((index, time)) = self.oldest_pending(context) {
             status.oldest_pending_index = index.0;
-            status.oldest_pending_time_micros = delay::due_time(self.settings, time).0;
+            status.oldest_pending_time_micros = time.0;
         }
         let scheduled_in_queues =
             self.oldest_in_queues(|queue| delay::is_scheduled(queue, self.settings, context));
@@ -239,17 +313,22 @@ impl<'a> ConsumerStatusView<'a> {
         } else if self.backlog.is_table_full(context) && !queues().any(OpenQueue::is_healthy) {
             status.set_stalled(ConsumerStall::TooManyQueues);
         }
+        self.describe_limits(now, &mut status);
         v1::Consumer {
             name: self.name.to_string(),
             settings: Some(self.settings.to_wire()),
             status: Some(status),
-            causes: Some(self.causes()),
+            causes: Some(self.causes(context)),
             queue: None,
         }
     }
 
     /// Returns one page of the open queues, in the order of their next operations.
-    pub(crate) fn list_queues(&self, request: &v1::ListQueuesRequest) -> v1::ListQueuesResponse {
+    pub(crate) fn list_queues(
+        &self,
+        request: &v1::ListQueuesRequest,
+        context: &ConsumerContext,
+    ) -> v1::ListQueuesResponse {
         let is_selected = |subject: &str, queue: &OpenQueue| {
             // A held queue may have nothing left.
             queue.reported_index().0 > request.after_index
@@ -280,7 +359,7 @@ impl<'a> ConsumerStatusView<'a> {
             if bytes > LIST_BYTES_MAX || (queues.len() >= limit && !shares_index) {
                 break;
             }
-            let queue = self.describe_queue(subject, queue);
+            let queue = self.describe_queue(subject, queue, context);
             bytes += queue.subject.len() + queue.error.len() + queue.worker.len() + queue.waits_for.len();
             queues.push(queue);
         }

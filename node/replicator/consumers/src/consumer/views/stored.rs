@@ -14,7 +14,9 @@ use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, truncat
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::settings::ValidatedConsumerSettings;
-use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes};
+use crate::stored::{
+    QueueWaitCause, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes,
+};
 
 /// The oldest queues that are parked or have a long wait, up to this number, are stored with their error.
 const STORED_ERRORS_MAX: usize = 256;
@@ -73,10 +75,16 @@ impl<'a> StoredConsumerView<'a> {
             };
             if let Some(until) = queue.long_wait_until.filter(|_| !row.is_parked) {
                 row.attempts = queue.failures;
+                let cause = match queue.wait_cause {
+                    QueueWaitCause::DelayedNack if !context.gate.is_open() => QueueWaitCause::Failure,
+                    cause => cause,
+                };
                 row.wait = Some(StoredRetryWait {
                     until,
                     blamed: queue.blamed,
                     expiries: queue.expiries,
+                    cause,
+                    postponements: queue.postponements,
                 });
             }
             if has_stored_failure(queue) && first_unexplained.is_none_or(|first| queue.next < *first) {

@@ -7,7 +7,7 @@ use raftlog_proto::v1::{QueueState, SubjectProgress, SubjectState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::status::state_of;
+use super::status::{next_attempt_time, state_of};
 use crate::ConsumerContext;
 use crate::api::ConsumerCallId;
 use crate::consumer::budget::ONE_OPERATION_BYTES;
@@ -17,6 +17,7 @@ use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::{Consumer, delay};
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection};
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use crate::stored::QueueWaitCause;
 use crate::worker_name::WorkerName;
 
 /// The next step of a query about a subject.
@@ -47,6 +48,7 @@ impl<'a> SubjectProgressView<'a> {
         call: ConsumerCallId,
         subject: &Arc<str>,
         commit: OperationIndex,
+        context: &ConsumerContext,
     ) -> SubjectProgressQueryStep {
         let own = self
             .backlog
@@ -56,7 +58,12 @@ impl<'a> SubjectProgressView<'a> {
         if let Some(queue) =
             own.filter(|queue| queue.is_leased() || queue.has_failed() || queue.retained_from.is_some())
         {
-            return SubjectProgressQueryStep::Ended(progress_of(queue, queue.reported_index()));
+            return SubjectProgressQueryStep::Ended(progress_of(
+                queue,
+                queue.reported_index(),
+                self.settings,
+                context,
+            ));
         }
         let from = self.first_not_done(subject);
         if from > commit {
@@ -146,12 +153,14 @@ impl<'a> SubjectProgressView<'a> {
         };
         let queue = self.backlog.queues.get(self.settings.queue_of(subject));
         match queue.filter(is_at_operation) {
-            Some(queue) if queue.is_leased() || queue.has_failed() => progress_of(queue, index),
+            Some(queue) if queue.is_leased() || queue.has_failed() => {
+                progress_of(queue, index, self.settings, context)
+            }
             _ if time > delay::due_through(self.settings, context) => SubjectProgress {
                 due_time_micros: delay::due_time(self.settings, time).0,
                 ..progress(SubjectState::Scheduled, index)
             },
-            Some(queue) => progress_of(queue, index),
+            Some(queue) => progress_of(queue, index, self.settings, context),
             None => progress(SubjectState::Behind, index),
         }
     }
@@ -165,7 +174,12 @@ fn progress(state: SubjectState, index: OperationIndex) -> SubjectProgress {
     }
 }
 
-fn progress_of(queue: &OpenQueue, index: OperationIndex) -> SubjectProgress {
+fn progress_of(
+    queue: &OpenQueue,
+    index: OperationIndex,
+    settings: &ValidatedConsumerSettings,
+    context: &ConsumerContext,
+) -> SubjectProgress {
     let state = match state_of(queue) {
         QueueState::Leased => SubjectState::Leased,
         QueueState::Waiting => SubjectState::Waiting,
@@ -181,6 +195,10 @@ fn progress_of(queue: &OpenQueue, index: OperationIndex) -> SubjectProgress {
         error: queue.error.clone(),
         worker: worker.to_owned(),
         out_of_range: queue.retained_from.is_some(),
+        deferred: queue.wait_cause != QueueWaitCause::Failure,
+        postponed: queue.is_postponed(),
+        postponements: queue.postponements,
+        next_attempt_time_micros: next_attempt_time(queue, settings, context).0,
         ..progress(state, index)
     }
 }
