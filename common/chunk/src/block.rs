@@ -8,13 +8,14 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use crate::compression;
 use crate::corruption::ChunkCorruption;
 use crate::record::{ChunkDeltaEncodingBase, RECORD_BYTES_MAX, TOMBSTONE_GROWTH_MAX};
+use crate::table::ChunkFormat;
 
 /// A block ends with the record by which it reaches this length. Longer blocks compress a little better, and make single reads slower.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 /// Maximum uncompressed size of a block, even if its operations become tombstones.
 pub(crate) const BLOCK_BYTES_MAX: usize =
     BLOCK_BYTES + RECORD_BYTES_MAX + BLOCK_OPERATIONS_MAX * TOMBSTONE_GROWTH_MAX;
-/// A block also ends with this many operations, because a tiny operation takes much more memory than its record.
+/// A block also ends with this many records, because a tiny operation takes much more memory than its record.
 pub(crate) const BLOCK_OPERATIONS_MAX: usize = 1_024;
 
 /// A block, as the table describes it.
@@ -24,6 +25,8 @@ pub struct ChunkBlock {
     pub(crate) stored_bytes: usize,
     pub(crate) uncompressed_bytes: usize,
     pub(crate) crc: u32,
+    /// The format of its chunk.
+    pub(crate) format: ChunkFormat,
     /// The position before its first operation.
     pub before: OperationPosition,
     /// The position of its last operation.
@@ -41,9 +44,18 @@ impl ChunkBlock {
         self.uncompressed_bytes
     }
 
+    /// It has at most this many operations and holes.
+    pub fn records_max(&self) -> usize {
+        let operations = usize::try_from(self.last.index.since(self.before.index));
+        operations.unwrap_or(usize::MAX).min(BLOCK_OPERATIONS_MAX)
+    }
+
     pub(crate) fn is_within_limits(&self) -> bool {
-        let operations = self.last.index.since(self.before.index);
-        (1..=BLOCK_OPERATIONS_MAX as u64).contains(&operations)
+        let operations_max = match self.format {
+            ChunkFormat::Dense => BLOCK_OPERATIONS_MAX as u64,
+            ChunkFormat::WithHoles => u64::MAX,
+        };
+        (1..=operations_max).contains(&self.last.index.since(self.before.index))
             && self.stored_bytes <= self.uncompressed_bytes
             && self.uncompressed_bytes <= BLOCK_BYTES_MAX
     }
@@ -64,6 +76,7 @@ impl ChunkBlock {
         Ok(BlockOperationIter {
             block: *self,
             records,
+            records_left: BLOCK_OPERATIONS_MAX,
             previous: ChunkDeltaEncodingBase::before_block(self.before),
         })
     }
@@ -85,6 +98,7 @@ pub(crate) fn check_part(bytes: &[u8], extent: Range<usize>, crc: u32) -> Result
 pub struct BlockOperationIter {
     block: ChunkBlock,
     records: Bytes,
+    records_left: usize,
     previous: ChunkDeltaEncodingBase,
 }
 
@@ -97,8 +111,14 @@ impl Iterator for BlockOperationIter {
             return None;
         }
         let index = self.previous.position.index + 1;
+        self.records_left -= 1;
         let damage = match self.previous.get(&mut self.records) {
-            Ok(operation) if index < last.index => return Some(Ok(operation)),
+            Ok(operation) if operation.is_hole() && self.block.format == ChunkFormat::Dense => {
+                ChunkCorruption::Block(self.block.offset)
+            }
+            Ok(operation) if operation.index < last.index && self.records_left > 0 => {
+                return Some(Ok(operation));
+            }
             Ok(operation) if operation.position() == last && self.records.is_empty() => {
                 return Some(Ok(operation));
             }

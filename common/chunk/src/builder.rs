@@ -1,14 +1,15 @@
 //! Builds a chunk. It will be the only copy of its operations, so each block is decoded again and compared with them.
 
 use bytes::Bytes;
-use raftlog_replicate_log::erasure::ErasureMask;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, ChunkBlock};
 use crate::compression;
 use crate::corruption::ChunkCorruption;
 use crate::record::{ChunkDeltaEncodingBase, TOMBSTONE_GROWTH_MAX};
-use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, UNCOMPRESSED_BYTES_MAX};
+use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, ChunkFormat, UNCOMPRESSED_BYTES_MAX};
 
 /// The hashes of a tombstone take this many bytes, because they do not compress.
 const TOMBSTONE_STORED_BYTES: usize = 16;
@@ -26,6 +27,10 @@ pub struct ChunkBuilder {
     records: Vec<u8>,
     originals: Vec<LogOperation>,
     previous: ChunkDeltaEncodingBase,
+    cutoffs: ExpiryCutoffs,
+    /// The cutoffs have to reach this index, at which the last hole ends.
+    expired_through: OperationIndex,
+    has_holes: bool,
 }
 
 impl ChunkBuilder {
@@ -40,6 +45,9 @@ impl ChunkBuilder {
             records: Vec::new(),
             originals: Vec::new(),
             previous: ChunkDeltaEncodingBase::before_block(before),
+            cutoffs: ExpiryCutoffs::new(),
+            expired_through: OperationIndex(0),
+            has_holes: false,
         }
     }
 
@@ -72,7 +80,12 @@ impl ChunkBuilder {
             || expanded_bytes + BLOCK_BYTES_MAX > UNCOMPRESSED_BYTES_MAX
     }
 
-    /// Adds the next operation to a chunk that is not full. If it does not continue the hashes, this or a later call fails.
+    /// Adds to the cutoffs that its holes obey. A chunk without holes stores none, and so stays readable at feature level 5.
+    pub fn carry_cutoffs(&mut self, cutoffs: &ExpiryCutoffs) {
+        self.cutoffs.merge(cutoffs);
+    }
+
+    /// Adds the next operation or hole to a chunk that is not full. If it does not continue the hashes, this or a later call fails.
     pub fn push(&mut self, operation: LogOperation) -> Result<(), ChunkCorruption> {
         assert!(!self.is_full(), "a full chunk takes no operation");
         self.add(operation);
@@ -90,21 +103,22 @@ impl ChunkBuilder {
         self.close_block()
     }
 
-    /// Adds a block of another chunk without compressing it again. The caller has decompressed and checked it.
+    /// Adds a block of another chunk without compressing it again. The caller has decompressed and checked it, and
+    /// [carries](Self::carry_cutoffs) the cutoffs of that chunk.
     pub fn push_block(&mut self, block: ChunkBlock, stored: &[u8]) {
         assert!(!self.is_full(), "a full chunk takes no block");
         self.add_block(block, stored);
     }
 
-    fn add_block(&mut self, block: ChunkBlock, stored: &[u8]) {
+    pub(crate) fn add_block(&mut self, block: ChunkBlock, stored: &[u8]) {
         assert!(self.originals.is_empty(), "the open block was ended");
         let end = self.blocks.last().map_or(self.before, |last| last.last);
         assert_eq!(block.before, end, "blocks adjoin");
         let offset = self.stored.len();
         self.stored.extend_from_slice(stored);
         self.uncompressed_bytes += block.uncompressed_bytes;
-        self.operations +=
-            usize::try_from(block.last.index.since(end.index)).expect("a block has few operations");
+        self.operations += block.records_max();
+        self.has_holes |= block.format == ChunkFormat::WithHoles;
         self.blocks.push(ChunkBlock { offset, ..block });
         self.previous = ChunkDeltaEncodingBase::before_block(block.last);
     }
@@ -112,13 +126,23 @@ impl ChunkBuilder {
     /// The bytes of a chunk that is not empty.
     pub fn finish(mut self, owner: u64) -> Result<Bytes, ChunkCorruption> {
         self.end_block()?;
-        let mut chunk = table::encode(owner, &self.blocks);
-        chunk.extend_from_slice(&self.stored);
+        let mut cutoffs = ExpiryCutoffs::new();
+        if self.has_holes {
+            cutoffs = self.cutoffs.limited_to(self.last().index);
+            if cutoffs.is_empty() || cutoffs.highest() < self.expired_through {
+                return Err(ChunkCorruption::Cutoffs);
+            }
+        }
+        let chunk = table::encode(owner, &self.blocks, &self.stored, &cutoffs);
         table::verify(&chunk)?;
         Ok(chunk.into())
     }
 
-    fn add(&mut self, operation: LogOperation) {
+    pub(crate) fn add(&mut self, operation: LogOperation) {
+        if operation.is_hole() {
+            self.has_holes = true;
+            self.expired_through = operation.index;
+        }
         self.previous.put(&operation, &mut self.records);
         self.originals.push(operation);
     }
@@ -131,6 +155,11 @@ impl ChunkBuilder {
             stored_bytes: stored.len(),
             uncompressed_bytes: self.records.len(),
             crc: crc32fast::hash(&stored),
+            format: if self.has_holes {
+                ChunkFormat::WithHoles
+            } else {
+                ChunkFormat::Dense
+            },
             before: self.blocks.last().map_or(self.before, |block| block.last),
             last: self.last(),
         };
@@ -145,26 +174,4 @@ impl ChunkBuilder {
         self.add_block(block, &stored);
         Ok(())
     }
-}
-
-/// A chunk with the same positions and blocks, in which the selected operations are tombstones. `None` if the mask is already applied to
-/// the chunk.
-pub fn rewrite(chunk: &Bytes, mask: &ErasureMask) -> Result<Option<Bytes>, ChunkCorruption> {
-    let (head, blocks) = table::verify(chunk)?;
-    let mut builder = ChunkBuilder::after(head.before);
-    let mut has_changed = false;
-    for block in blocks {
-        let stored = chunk.slice(block.extent());
-        let mut operations = block.decompress(stored.clone())?.collect::<Result<Vec<_>, _>>()?;
-        if mask.apply(&mut operations) {
-            has_changed = true;
-            for operation in operations {
-                builder.add(operation);
-            }
-            builder.close_block()?;
-        } else {
-            builder.add_block(block, &stored);
-        }
-    }
-    has_changed.then(|| builder.finish(head.owner)).transpose()
 }

@@ -29,6 +29,9 @@ pub enum ChunkCorruption {
     /// A new chunk does not return an operation as it was given, for example because its hashes are wrong.
     #[error("it would not return operation {0} unchanged")]
     RoundTripMismatch(OperationIndex),
+    /// The cutoffs cannot be decoded, are too long, or end before a hole does.
+    #[error("it lacks valid cutoffs for its holes")]
+    Cutoffs,
 }
 
 impl From<bytes::TryGetError> for ChunkCorruption {

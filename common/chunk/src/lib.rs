@@ -6,7 +6,7 @@
 //!
 //! | part | bytes | |
 //! | --- | --- | --- |
-//! | [`ChunkHeader`] | 8 + 8 | `rlchunk1`; the owner |
+//! | [`ChunkHeader`] | 8 + 8 | `rlchunk1`, or `rlchunk2` if it has holes; the owner |
 //! | | 32 + 32 | the positions before the first operation and of the last |
 //! | | 4 + 2 | length of the chunk; number of blocks |
 //! | | 8 + 4 for each page | its first index; its CRC-32 |
@@ -14,6 +14,7 @@
 //! | each [`ChunkBlockIndexPage`], for 32 blocks | 32 + 4 | the position before its first block; the offset of that block |
 //! | | 4 + 4 + 4 + 32 for each block | stored length; expanded length; CRC-32 of the stored bytes; position of its last operation |
 //! | each [`ChunkBlock`] | | a zstd frame, or plain [records](record) if both lengths are equal |
+//! | cutoffs, in `rlchunk2` | the rest | the cutoffs that its holes obey, as JSON; their CRC-32, which continues that of the header |
 //!
 //! The hashes of single operations are computed when a block is read, because hashes do not compress. There are no dictionaries, because
 //! they would keep data that were erased.
@@ -23,6 +24,7 @@ mod builder;
 mod compression;
 mod corruption;
 pub mod record;
+mod rewriting;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -31,8 +33,9 @@ use bytes::Bytes;
 use raftlog_replicate_log::LogOperation;
 
 pub use block::{BlockOperationIter, ChunkBlock};
-pub use builder::{ChunkBuilder, rewrite};
+pub use builder::ChunkBuilder;
 pub use corruption::ChunkCorruption;
+pub use rewriting::{ChunkExpiryOutcome, expire, merge, rewrite};
 pub use table::{
     CHUNK_BYTES_MAX, ChunkBlockIndexPage, ChunkHeader, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX, verify,
 };

@@ -2,17 +2,18 @@
 //!
 //! | field | present |
 //! | --- | --- |
-//! | kind: (1) it has attributes; (2) it is a tombstone | always |
+//! | kind: (1) it has attributes; (2) it is a tombstone; (4) it is a hole | always |
+//! | the number of its operations | in a hole |
 //! | the difference of its term to the previous term | always |
 //! | the difference of its time to the previous time in the block, or to 0 | with attributes |
 //! | flags: (1) the submission continues; (2) a submitter follows; (4) an envelope follows | with attributes |
 //! | the submitter, which is otherwise the previous one in the block, or anonymous | by flag |
 //! | the [`EncodedSubjectAndHeaders`] with subject and headers | by flag |
-//! | the data | unless it is a tombstone |
-//! | the running hash and the attributes hash, as little-endian u64 | in a tombstone |
+//! | the data | unless it is a tombstone or a hole |
+//! | the running hash and the attributes hash, as little-endian u64 | in a tombstone or a hole |
 //!
 //! A *tombstone* stands for an erased operation. Its data are [`TOMBSTONE_DATA`]. It keeps the hashes of the original, from which those of
-//! the next operation continue.
+//! the next operation continue. So does a [hole](raftlog_replicate_log::hole), which leaves the previous submitter as it is.
 //!
 //! The uncompressed segments of archives have the same fields in another frame, so the functions for single fields are public.
 
@@ -28,7 +29,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
-/// A tombstone is at most this much longer than the record that it replaces: it has two hashes and a header.
+/// A tombstone is at most this much longer than the record that it replaces: it has two hashes and a header. A hole grows less.
 pub(crate) const TOMBSTONE_GROWTH_MAX: usize = 40;
 /// A record has seven varints of at most ten bytes.
 const NUMBERS_BYTES_MAX: usize = 7 * 10;
@@ -38,6 +39,7 @@ pub(crate) const RECORD_BYTES_MAX: usize =
 /// Bits of the kind.
 const HAS_ATTRIBUTES: u64 = 1;
 const IS_TOMBSTONE: u64 = 2;
+const IS_HOLE: u64 = 4;
 
 /// Flags of attributes.
 const CONTINUES: u64 = 1;
@@ -56,6 +58,8 @@ pub enum ChunkRecordError {
     Submitter,
     #[error("has an invalid subject or header")]
     Envelope,
+    #[error("begins an invalid hole")]
+    Hole,
 }
 
 /// The values that the next record of a block is relative to.
@@ -75,6 +79,9 @@ impl ChunkDeltaEncodingBase {
     }
 
     pub(crate) fn put(&mut self, operation: &LogOperation, out: &mut Vec<u8>) {
+        if operation.is_hole() {
+            return self.put_hole(operation, out);
+        }
         let kind =
             bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_TOMBSTONE, operation.is_erased);
         encode_varint(kind, out);
@@ -93,6 +100,9 @@ impl ChunkDeltaEncodingBase {
 
     pub(crate) fn get(&mut self, from: &mut Bytes) -> Result<LogOperation, ChunkRecordError> {
         let kind = get_number(from)?;
+        if kind == HAS_ATTRIBUTES | IS_HOLE {
+            return self.get_hole(from);
+        }
         if kind & !(HAS_ATTRIBUTES | IS_TOMBSTONE) != 0 {
             return Err(ChunkRecordError::Flags);
         }
@@ -103,6 +113,7 @@ impl ChunkDeltaEncodingBase {
             data: Bytes::from_static(TOMBSTONE_DATA),
             attributes: None,
             is_erased: kind & IS_TOMBSTONE != 0,
+            expired_operations: 0,
         };
         if kind & HAS_ATTRIBUTES != 0 {
             operation.attributes = Some(get_attributes(from, &self.attributes)?);
@@ -123,11 +134,52 @@ impl ChunkDeltaEncodingBase {
         Ok(operation)
     }
 
+    fn put_hole(&mut self, hole: &LogOperation, out: &mut Vec<u8>) {
+        let time = hole.attributes.as_ref().map_or(UnixMicros(0), |it| it.time);
+        encode_varint(HAS_ATTRIBUTES | IS_HOLE, out);
+        encode_varint(hole.expired_operations, out);
+        encode_varint(hole.term.0.wrapping_sub(self.position.term.0), out);
+        encode_varint(time.0.wrapping_sub(self.attributes.time.0), out);
+        encode_varint(bit(CONTINUES, !hole.ends_submission()), out);
+        out.put_u64_le(hole.running_hash);
+        out.put_u64_le(hole.position().attributes_hash);
+        self.advance(hole);
+    }
+
+    fn get_hole(&mut self, from: &mut Bytes) -> Result<LogOperation, ChunkRecordError> {
+        let expired_operations = get_number(from)?;
+        let index = self.position.index.checked_add(expired_operations);
+        let term = Term(self.position.term.0.wrapping_add(get_number(from)?));
+        let previous = OperationAttributes {
+            time: self.attributes.time,
+            ..OperationAttributes::default()
+        };
+        let mut attributes = get_attributes(from, &previous)?;
+        let running_hash = get_hash(from)?;
+        attributes.hash = get_hash(from)?;
+        let hole = LogOperation {
+            index: index.ok_or(ChunkRecordError::Hole)?,
+            term,
+            running_hash,
+            data: Bytes::new(),
+            attributes: Some(attributes),
+            is_erased: false,
+            expired_operations,
+        };
+        if !hole.is_valid_hole() {
+            return Err(ChunkRecordError::Hole);
+        }
+        self.advance(&hole);
+        Ok(hole)
+    }
+
     fn advance(&mut self, operation: &LogOperation) {
         self.position = operation.position();
         if let Some(attributes) = &operation.attributes {
             self.attributes.time = attributes.time;
-            self.attributes.submitter = attributes.submitter.clone();
+            if !operation.is_hole() {
+                self.attributes.submitter = attributes.submitter.clone();
+            }
         }
     }
 }

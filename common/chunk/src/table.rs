@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use crate::block::{ChunkBlock, check_part};
 use crate::corruption::ChunkCorruption;
@@ -12,7 +13,10 @@ use crate::corruption::ChunkCorruption;
 /// Maximum size of a new chunk, so that replacing one takes little time and space.
 pub const CHUNK_BYTES_MAX: usize = 8 << 20;
 /// A new chunk leaves room for tombstones, but nothing guarantees how well its blocks compress after an erasure. This limit always holds.
-pub const REWRITTEN_BYTES_MAX: usize = header_and_table_bytes(BLOCKS_MAX) + UNCOMPRESSED_BYTES_MAX;
+pub const REWRITTEN_BYTES_MAX: usize =
+    header_and_table_bytes(BLOCKS_MAX) + UNCOMPRESSED_BYTES_MAX + CUTOFFS_BYTES_MAX;
+/// Maximum length of the cutoffs, which is several times that of 256 long prefixes.
+pub(crate) const CUTOFFS_BYTES_MAX: usize = 512 << 10;
 /// Maximum uncompressed size of a chunk.
 pub(crate) const UNCOMPRESSED_BYTES_MAX: usize = 64 << 20;
 pub(crate) const BLOCKS_MAX: usize = 1_024;
@@ -20,6 +24,7 @@ pub(crate) const BLOCKS_MAX: usize = 1_024;
 pub const HEADER_BYTES_MAX: usize = header_bytes(BLOCKS_MAX);
 
 const MAGIC: u64 = u64::from_le_bytes(*b"rlchunk1");
+const MAGIC_WITH_HOLES: u64 = u64::from_le_bytes(*b"rlchunk2");
 const BLOCKS_PER_PAGE: usize = 32;
 
 const POSITION_BYTES: usize = 32;
@@ -37,6 +42,15 @@ pub(crate) const fn header_and_table_bytes(blocks: usize) -> usize {
     header_bytes(blocks) + blocks.div_ceil(BLOCKS_PER_PAGE) * PAGE_FIXED_BYTES + blocks * PAGE_BYTES_PER_BLOCK
 }
 
+/// The two formats of a chunk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChunkFormat {
+    /// It has a record for each operation. Feature level 5 has only this format.
+    Dense,
+    /// It may have holes, and ends with their cutoffs.
+    WithHoles,
+}
+
 /// The beginning of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkHeader {
@@ -48,8 +62,11 @@ pub struct ChunkHeader {
     pub last: OperationPosition,
     /// The length of the whole chunk.
     pub bytes: usize,
-    /// The CRC of the header. It depends on every byte of the chunk, through the CRCs of pages and blocks.
+    /// The CRC of the header. It depends on every byte of the operations, through the CRCs of pages and blocks.
     pub crc: u32,
+    /// The cutoffs that its holes obey. Only [`verify`] reads them; [`ChunkHeader::decode`] leaves them empty.
+    pub cutoffs: ExpiryCutoffs,
+    format: ChunkFormat,
     pages: Vec<ChunkBlockIndexPage>,
 }
 
@@ -60,21 +77,26 @@ pub struct ChunkBlockIndexPage {
     offset: usize,
     blocks: usize,
     crc: u32,
+    format: ChunkFormat,
 }
 
 impl ChunkHeader {
     /// Reads the header with which `bytes` begin.
     pub fn decode(bytes: &[u8]) -> Result<Self, ChunkCorruption> {
         let mut from = bytes;
-        if from.try_get_u64_le()? != MAGIC {
-            return Err(ChunkCorruption::Format);
-        }
+        let format = match from.try_get_u64_le()? {
+            MAGIC => ChunkFormat::Dense,
+            MAGIC_WITH_HOLES => ChunkFormat::WithHoles,
+            _ => return Err(ChunkCorruption::Format),
+        };
         let mut head = Self {
             owner: from.try_get_u64_le()?,
             before: OperationPosition::decode(&mut from)?,
             last: OperationPosition::decode(&mut from)?,
             bytes: get_length(&mut from)?,
             crc: 0,
+            cutoffs: ExpiryCutoffs::new(),
+            format,
             pages: Vec::new(),
         };
         let blocks = usize::from(from.try_get_u16_le()?);
@@ -88,6 +110,7 @@ impl ChunkHeader {
                 offset,
                 blocks: BLOCKS_PER_PAGE.min(blocks - earlier_blocks),
                 crc: from.try_get_u32_le()?,
+                format,
             };
             offset = page.extent().end;
             head.pages.push(page);
@@ -126,6 +149,7 @@ impl ChunkBlockIndexPage {
                 stored_bytes: get_length(&mut from)?,
                 uncompressed_bytes: get_length(&mut from)?,
                 crc: from.try_get_u32_le()?,
+                format: self.format,
                 before,
                 last: OperationPosition::decode(&mut from)?,
             };
@@ -142,7 +166,7 @@ impl ChunkBlockIndexPage {
 
 /// Checks every byte of the chunk with which `bytes` begin, and decompresses nothing.
 pub fn verify(bytes: &[u8]) -> Result<(ChunkHeader, Vec<ChunkBlock>), ChunkCorruption> {
-    let head = ChunkHeader::decode(bytes)?;
+    let mut head = ChunkHeader::decode(bytes)?;
     let mut blocks = Vec::new();
     for page in &head.pages {
         blocks.extend(page.decode(part(bytes, page.extent())?)?);
@@ -157,6 +181,10 @@ pub fn verify(bytes: &[u8]) -> Result<(ChunkHeader, Vec<ChunkBlock>), ChunkCorru
         position = block.last;
         offset = block.extent().end;
     }
+    if head.format == ChunkFormat::WithHoles {
+        head.cutoffs = decode_cutoffs(bytes, offset, &head)?;
+        offset = head.bytes;
+    }
     let expanded_bytes: usize = blocks.iter().map(ChunkBlock::uncompressed_bytes).sum();
     if position != head.last || offset != head.bytes || expanded_bytes > UNCOMPRESSED_BYTES_MAX {
         return Err(ChunkCorruption::Table);
@@ -164,18 +192,45 @@ pub fn verify(bytes: &[u8]) -> Result<(ChunkHeader, Vec<ChunkBlock>), ChunkCorru
     Ok((head, blocks))
 }
 
-/// Header and table for at least one block. The offsets in `blocks` count from the first block.
-pub(crate) fn encode(owner: u64, blocks: &[ChunkBlock]) -> Vec<u8> {
+/// Reads the cutoffs at `offset`. Their CRC continues that of the header, so those of another chunk do not pass.
+fn decode_cutoffs(bytes: &[u8], offset: usize, head: &ChunkHeader) -> Result<ExpiryCutoffs, ChunkCorruption> {
+    let (encoded, crc) = part(bytes, offset..head.bytes)?
+        .split_last_chunk()
+        .ok_or(ChunkCorruption::Table)?;
+    if cutoffs_crc(head.crc, encoded) != u32::from_le_bytes(*crc) {
+        return Err(ChunkCorruption::Crc(offset));
+    }
+    let cutoffs = Some(encoded)
+        .filter(|encoded| encoded.len() < CUTOFFS_BYTES_MAX)
+        .and_then(ExpiryCutoffs::decode);
+    cutoffs
+        .filter(|cutoffs| !cutoffs.is_empty() && cutoffs.highest() <= head.last.index)
+        .ok_or(ChunkCorruption::Cutoffs)
+}
+
+fn cutoffs_crc(header_crc: u32, encoded: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(header_crc);
+    hasher.update(encoded);
+    hasher.finalize()
+}
+
+/// A chunk with at least one block. The offsets in `blocks` are those in `stored`. Without cutoffs, it is [`ChunkFormat::Dense`].
+pub(crate) fn encode(owner: u64, blocks: &[ChunkBlock], stored: &[u8], cutoffs: &ExpiryCutoffs) -> Vec<u8> {
     let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
         panic!("a chunk has an operation");
     };
     let front = header_and_table_bytes(blocks.len());
     let mut out = Vec::new();
-    out.put_u64_le(MAGIC);
+    let cutoffs = cutoffs.encode();
+    let (magic, cutoffs_bytes) = match cutoffs.len() {
+        0 => (MAGIC, 0),
+        length => (MAGIC_WITH_HOLES, length + size_of::<u32>()),
+    };
+    out.put_u64_le(magic);
     out.put_u64_le(owner);
     first.before.encode(&mut out);
     last.last.encode(&mut out);
-    put_length(front + last.extent().end, &mut out);
+    put_length(front + last.extent().end + cutoffs_bytes, &mut out);
     out.put_u16_le(u16::try_from(blocks.len()).expect("the number of blocks is bounded"));
     let mut table = Vec::new();
     for blocks in blocks.chunks(BLOCKS_PER_PAGE) {
@@ -184,8 +239,15 @@ pub(crate) fn encode(owner: u64, blocks: &[ChunkBlock]) -> Vec<u8> {
         out.put_u32_le(crc32fast::hash(&page));
         table.extend(page);
     }
-    out.put_u32_le(crc32fast::hash(&out));
+    let header_crc = crc32fast::hash(&out);
+    out.put_u32_le(header_crc);
     out.extend(table);
+    out.reserve_exact(stored.len() + cutoffs_bytes);
+    out.extend_from_slice(stored);
+    if !cutoffs.is_empty() {
+        out.extend_from_slice(&cutoffs);
+        out.put_u32_le(cutoffs_crc(header_crc, &cutoffs));
+    }
     out
 }
 

@@ -3,6 +3,7 @@ use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::UnixMicros;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -31,6 +32,7 @@ fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<LogOperation> {
             data: data.into(),
             attributes: (index > 2).then_some(attributes),
             is_erased: false,
+            expired_operations: 0,
         };
         operation.running_hash = operation.expected_hash(previous);
         previous = operation.position();
@@ -114,10 +116,11 @@ fn a_block_with_a_valid_crc_cannot_expand_beyond_its_limit() {
             stored_bytes: bomb.len(),
             uncompressed_bytes,
             crc: crc32fast::hash(&bomb),
+            format: table::ChunkFormat::Dense,
             before: OperationPosition::default(),
             last: orders(1)[0].position(),
         };
-        let bytes = [table::encode(7, &[block]), bomb.clone()].concat();
+        let bytes = table::encode(7, &[block], &bomb, &ExpiryCutoffs::new());
         assert_eq!(decode(&bytes.into()), Err(expected));
     }
 }

@@ -47,14 +47,20 @@ impl ExpiryCutoffs {
 
     /// The index through which the operations of this subject have expired. For a prefix, that holds for all of its subjects.
     pub fn of_subject(&self, subject: &str) -> OperationIndex {
+        let cutoffs = self.matching(subject).map(|(_, cutoff)| cutoff);
+        cutoffs.max().unwrap_or(OperationIndex(0))
+    }
+
+    /// The prefixes of this subject that have a cutoff, the longest first.
+    pub fn matching<'a>(&'a self, subject: &str) -> impl Iterator<Item = (&'a str, OperationIndex)> {
         let earlier = self
             .0
             .range::<str, _>((Bound::Unbounded, Bound::Included(subject)));
         let candidates = earlier
             .rev()
-            .take_while(|(prefix, _)| prefix.bytes().next() == subject.bytes().next());
-        let matching = candidates.filter(|(prefix, _)| subject.starts_with(prefix.as_str()));
-        OperationIndex(matching.map(|(_, cutoff)| *cutoff).max().unwrap_or(0))
+            .take_while(move |(prefix, _)| prefix.bytes().next() == subject.bytes().next());
+        let matching = candidates.filter(move |(prefix, _)| subject.starts_with(prefix.as_str()));
+        matching.map(|(prefix, cutoff)| (prefix.as_str(), OperationIndex(*cutoff)))
     }
 
     /// Whether this operation has expired.
@@ -92,6 +98,14 @@ impl ExpiryCutoffs {
             has_risen |= self.raise(prefix, cutoff);
         }
         has_risen
+    }
+
+    /// The cutoffs as far as they concern the operations up to `last`.
+    #[must_use]
+    pub fn limited_to(&self, last: OperationIndex) -> Self {
+        self.iter()
+            .map(|(prefix, cutoff)| (prefix, cutoff.min(last)))
+            .collect()
     }
 
     /// Whether [`Self::merge`] would change nothing.

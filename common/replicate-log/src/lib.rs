@@ -14,6 +14,7 @@ mod from_replicator;
 mod hello;
 mod history;
 pub mod history_requests;
+pub mod hole;
 mod operation;
 mod outputs;
 mod packed;

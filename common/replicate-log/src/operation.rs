@@ -23,6 +23,8 @@ pub struct LogOperation {
     pub attributes: Option<OperationAttributes>,
     /// It is a [tombstone](crate::erasure), and has the hashes of the erased operation.
     pub is_erased: bool,
+    /// If it is not 0, this is a [hole](crate::hole) in place of that many operations, of which `index` is the last.
+    pub expired_operations: u64,
 }
 
 /// A position in the log of operations. If two logs have the same position, they are equal up to there.
@@ -83,6 +85,7 @@ impl LogOperation {
                 data: operation.data.clone(),
                 attributes: None,
                 is_erased: false,
+                expired_operations: 0,
             }),
             Payload::Submission(submission) => {
                 let mut index = last - submission.operations.count();
@@ -110,6 +113,7 @@ impl LogOperation {
                         data,
                         attributes: Some(attributes),
                         is_erased: false,
+                        expired_operations: 0,
                     });
                 }
             }
@@ -157,9 +161,9 @@ impl LogOperation {
         FIXED + self.data.len() + self.attributes.as_ref().map_or(0, OperationAttributes::weight)
     }
 
-    /// The running hash that the operation must have if it follows `previous`. That of a tombstone cannot be checked.
+    /// The running hash that the operation must have if it follows `previous`. That of a tombstone or a hole cannot be checked.
     pub fn expected_hash(&self, previous: OperationPosition) -> u64 {
-        if self.is_erased {
+        if self.is_erased || self.is_hole() {
             return self.running_hash;
         }
         running_hash(previous.running_hash, self.index, self.term, &self.data)
@@ -208,6 +212,7 @@ impl TryFrom<v1::ReplicatedOperation> for LogOperation {
             data: operation.data,
             attributes: Some(attributes).filter(|attributes| attributes.hash != 0),
             is_erased: false,
+            expired_operations: 0,
         })
     }
 }

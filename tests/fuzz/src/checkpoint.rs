@@ -66,6 +66,7 @@ fn log() -> Option<MemoryDisk> {
             data: vec![1; RECORD_BYTES].into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         });
         wal.append(WalAppend {
             records: vec![record],

@@ -65,6 +65,7 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
         data: data.to_vec().into(),
         attributes: Some(attributes),
         is_erased: false,
+        expired_operations: 0,
     };
     operation.running_hash = operation.expected_hash(before);
     let tombstone = LogOperation {

@@ -219,6 +219,7 @@ impl ReplicatorFuzzHarness {
                 ..attributes
             }),
             is_erased: false,
+            expired_operations: 0,
         };
         let message = ToReplicator::Feed {
             operations: vec![operation],

@@ -50,6 +50,7 @@ pub fn wal(data: &[u8]) {
             data: Bytes::from_static(b"one more"),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         })
     });
 }

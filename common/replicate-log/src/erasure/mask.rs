@@ -66,7 +66,8 @@ impl ErasureMask {
     pub fn apply(&self, operations: &mut [LogOperation]) -> bool {
         let mut has_changed = false;
         for operation in operations.iter_mut().take_while(|it| it.index <= self.through) {
-            if !operation.is_erased && self.selects(operation.index, operation.subject()) {
+            let has_data = !operation.is_erased && !operation.is_hole();
+            if has_data && self.selects(operation.index, operation.subject()) {
                 operation.erase();
                 has_changed = true;
             }

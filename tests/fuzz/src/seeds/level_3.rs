@@ -245,6 +245,7 @@ pub(super) fn archived(has_attributes: bool) -> Vec<segment::ArchivedOperation> 
             data: operation.data,
             attributes,
             is_erased: false,
+            expired_operations: 0,
         }
     };
     operations().into_iter().map(archived).collect()

@@ -195,6 +195,7 @@ fn first_operation() -> LogOperation {
         data: "operation-1".into(),
         attributes: None,
         is_erased: false,
+        expired_operations: 0,
     }
 }
 

@@ -144,6 +144,7 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(LogOperation, O
                 running_hash: 0,
                 data: vec![0; one_of(random, &[10, 10, 10, 400])].into(),
                 is_erased: false,
+                expired_operations: 0,
                 attributes: Some(attributes),
             };
             operations.push((

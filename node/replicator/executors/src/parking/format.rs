@@ -296,6 +296,7 @@ mod tests {
             data: "data".into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         };
         let failures = ParkedFailureRecord {
             attempts: 3,

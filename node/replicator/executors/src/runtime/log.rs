@@ -255,6 +255,7 @@ mod tests {
             data: data.clone(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         });
         operations.collect()
     }
@@ -276,6 +277,7 @@ mod tests {
             data: "operation-1".into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         };
         assert_eq!(
             ExecutedOperationLine { node: 2, operation }.to_string(),

@@ -160,6 +160,7 @@ mod tests {
                 data: vec![b'x'; bytes].into(),
                 attributes: None,
                 is_erased: false,
+                expired_operations: 0,
             };
             Ok(vec![operation])
         };

@@ -125,6 +125,7 @@ mod tests {
             data: "op".into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         };
         crate::effect::ExecutorOperationBatch {
             operations: vec![operation],

@@ -63,6 +63,7 @@ impl DeliverySchedulerFixture {
                 ..OperationAttributes::default()
             }),
             is_erased: subject.is_uppercase(),
+            expired_operations: 0,
         };
         let limit = DeliveryBatchByteLimit {
             bytes: |_| 0,

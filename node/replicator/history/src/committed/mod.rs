@@ -3,9 +3,11 @@
 mod error;
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use tokio::sync::watch;
 
@@ -15,6 +17,9 @@ pub use error::LogReadError;
 #[tonic::async_trait]
 pub trait CommittedLog: Debug + Send + Sync {
     /// Consecutive operations from `first` up to `last`: at most as many as fit into `bytes_max`, and at least one if `first` is committed.
+    ///
+    /// Expired operations are among them until a pass has made [holes](raftlog_replicate_log::hole) of them. No hole begins before
+    /// `first`, but the last may end after `last`.
     async fn fetch(
         &self,
         first: OperationIndex,
@@ -22,7 +27,7 @@ pub trait CommittedLog: Debug + Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<LogOperation>, LogReadError>;
 
-    /// One operation, if it is committed. Any number of callers may ask at once.
+    /// One operation, or the rest of its hole, if it is committed. Any number of callers may ask at once.
     async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError>;
 
     /// The commit index, and its changes. It may lag slightly behind what [`CommittedLog::fetch`] returns.
@@ -31,6 +36,9 @@ pub trait CommittedLog: Debug + Send + Sync {
     /// The last committed `$erase` operation, or 0, and its changes. It is never behind the commit index or a fetch. Operations that were
     /// fetched before it has changed may have erased data.
     fn last_erasure(&self) -> watch::Receiver<OperationIndex>;
+
+    /// The cutoffs, and their changes. They are never behind the commit index or a fetch, and they account for every hole.
+    fn cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>>;
 
     /// Whether a file may still be from before an erasure. An operation that is fetched meanwhile can become a tombstone although
     /// [`CommittedLog::last_erasure`] stays the same.

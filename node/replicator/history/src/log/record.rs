@@ -48,6 +48,7 @@ mod tests {
             data: Bytes::from_static(b"\0x\xff"),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         });
         let mut bytes = Vec::new();
         record.encode(&mut bytes);

@@ -341,6 +341,7 @@ mod tests {
                 data: "op".into(),
                 attributes: None,
                 is_erased: false,
+                expired_operations: 0,
             };
             operation.running_hash = operation.expected_hash(previous);
             log.push(operation);
@@ -514,6 +515,7 @@ mod tests {
             data: data.into(),
             attributes: Some(attributes),
             is_erased: false,
+            expired_operations: 0,
         };
         operation.running_hash = operation.expected_hash(previous);
         operation

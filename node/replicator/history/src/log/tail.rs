@@ -146,6 +146,7 @@ mod tests {
                 data: Bytes::from_static(b"x"),
                 attributes: None,
                 is_erased: false,
+                expired_operations: 0,
             });
         }
         tail

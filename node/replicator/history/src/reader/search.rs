@@ -198,6 +198,7 @@ mod tests {
             data: vec![0; bytes].into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         };
         let mut next = OperationIndex(1);
         let mut total = 0;

@@ -43,6 +43,7 @@ pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<By
         data,
         attributes: None,
         is_erased: false,
+        expired_operations: 0,
     }
 }
 

@@ -60,6 +60,7 @@ fn operation(index: u64, subject: &str) -> LogOperation {
             ..OperationAttributes::default()
         }),
         is_erased: false,
+        expired_operations: 0,
     }
 }
 

@@ -197,6 +197,7 @@ mod tests {
             data: vec![b'x'; bytes].into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         }
     }
 

@@ -83,6 +83,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         data: "op".into(),
         attributes: None,
         is_erased: false,
+        expired_operations: 0,
     }]));
     let scheduler = &mut executor.epoch.as_mut().unwrap().scheduler;
     let Some(DeliverySchedulerEffect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {

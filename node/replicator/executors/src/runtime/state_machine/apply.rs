@@ -602,6 +602,7 @@ mod tests {
             data: "op".into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         };
         assert!(why_withheld(PROTOCOL_VERSION, &operation).is_none());
         operation.erase();

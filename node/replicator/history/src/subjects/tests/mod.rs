@@ -30,6 +30,7 @@ fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
             ..OperationAttributes::default()
         }),
         is_erased: false,
+        expired_operations: 0,
     });
 }
 

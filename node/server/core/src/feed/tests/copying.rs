@@ -90,6 +90,7 @@ impl HistoryBackfillFixture {
             data: "op".into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         };
         let operations: Vec<_> = indexes.into_iter().map(operation).collect();
         self.feed.copied(
