@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
 use raftlog_time::UnixMicros;
@@ -27,7 +28,8 @@ pub enum ConsumersControl {
     Handover,
     /// The log time. The node sends it only from feature level 5 on, so it also permits the formats of that level, until
     /// [`End`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
-    LogTime(UnixMicros),
+    /// It also comes whenever the gate for the features of level 6 changes.
+    LogTime(UnixMicros, FeatureGate),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,
 }
@@ -51,7 +53,8 @@ impl ConsumersControl {
             Self::Committed => Event::Committed(true),
             Self::Full(is_full) => Event::Full(is_full),
             Self::Handover => Event::Handover(true),
-            Self::LogTime(time) => Event::LogTimeMicros(time.0),
+            Self::LogTime(time, FeatureGate::Closed) => Event::LogTimeMicros(time.0),
+            Self::LogTime(time, FeatureGate::Open) => Event::OpenGateLogTimeMicros(time.0),
             Self::End => Event::End(true),
         };
         v1::ConsumersControl { event: Some(event) }
@@ -68,7 +71,8 @@ impl ConsumersControl {
                 Event::Committed(_) => Self::Committed,
                 Event::Full(is_full) => Self::Full(is_full),
                 Event::Handover(_) => Self::Handover,
-                Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time)),
+                Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Closed),
+                Event::OpenGateLogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Open),
                 Event::End(_) => Self::End,
             },
         )

@@ -123,6 +123,7 @@ impl LogOperation {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => {}
         }

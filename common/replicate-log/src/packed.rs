@@ -82,6 +82,7 @@ fn without_stamps(entry: &LogEntry) -> LogEntry {
         | Payload::ExecutionProgress { .. }
         | Payload::Parking { .. }
         | Payload::ConsumerCheckpoint(_)
+        | Payload::ArchiverCall(_)
         | Payload::Recovered { .. }
         | Payload::FeatureLevel(_) => entry.payload.clone(),
     };

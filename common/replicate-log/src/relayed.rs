@@ -13,6 +13,8 @@ pub const LIMITED_READ_ONE: &str = "LimitedReadOne";
 /// Metadata of a rejection of `CallConsumers`: the filter of the consumer is not within the client's prefixes. It has a line for each
 /// subject or prefix that the rejection names.
 pub const OUTSIDE_PREFIXES: &str = "raftlog-outside-prefixes-bin";
+/// Metadata of a rejection of `CallConsumers`: the name of a feature of level 6 that may not be used now.
+pub const GATED_FEATURE: &str = "raftlog-gated-feature-bin";
 /// Metadata: the member ID of the node, in decimal. Only the replicator that is paired with it responds.
 pub const MEMBER: &str = "raftlog-relayed-by";
 /// Metadata: a number in decimal that stands for the node's client, so that clients take turns at the replicator too.

@@ -105,6 +105,9 @@ pub enum ConsumerRejection {
         "{0} needs feature level 5: upgrade all members, and see 'raftctl feature-level', or do without it"
     )]
     FeatureUnavailable(&'static str),
+    /// This feature of level 6 may not be used now. The node knows why, and words the error for the client.
+    #[error("{0} needs feature level 6, and no old archiver: see 'raftctl explain'")]
+    GateClosed(&'static str),
     /// A redelivery would have to open a queue.
     #[error(
         "consumer {0} has no room for another open queue: see 'raftctl consumer show {0}', and try again once some are done"
@@ -154,7 +157,7 @@ impl ConsumerRejection {
                 reason::CONSUMER_DIFFERS
             }
             Self::TooManyQueues(_) => reason::NOT_APPLICABLE,
-            Self::FeatureUnavailable(_) => reason::FEATURE_UNAVAILABLE,
+            Self::FeatureUnavailable(_) | Self::GateClosed(_) => reason::FEATURE_UNAVAILABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,
             Self::OutOfRange { .. } | Self::NotRetained(_) => reason::OUT_OF_RANGE,

@@ -40,6 +40,7 @@ mod worker_name;
 use std::time::Duration;
 
 use raftlog_application::codec::LogDecodeError;
+use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTable;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
@@ -104,6 +105,8 @@ struct ConsumerContext {
     last_erasure: OperationIndex,
     /// `None` below feature level 5, where the node does not report the log time.
     log_clock: Option<LogClock>,
+    /// Whether the features of level 6 may be used now.
+    gate: FeatureGate,
     /// The wall clock at the latest call. Views use it while there is no log clock.
     call_clock: LogClock,
     /// The effects that the next poll returns.
@@ -115,6 +118,14 @@ impl ConsumerContext {
     /// stored.
     fn has_log_clock(&self) -> bool {
         self.log_clock.is_some()
+    }
+
+    /// Rejects a feature of level 6, unless it may be used now.
+    fn require_open_gate(&self, feature: &'static str) -> Result<(), ConsumerRejection> {
+        match self.gate {
+            FeatureGate::Open => Ok(()),
+            FeatureGate::Closed => Err(ConsumerRejection::GateClosed(feature)),
+        }
     }
 
     fn next_generation(&mut self) -> ConsumerGeneration {
@@ -153,6 +164,7 @@ impl ConsumerCore {
             last_generation: 0,
             last_erasure: OperationIndex(0),
             log_clock: None,
+            gate: FeatureGate::Closed,
             call_clock: LogClock::default(),
             effects: Vec::new(),
         };
@@ -183,7 +195,8 @@ impl ConsumerCore {
                     )?);
                 }
             }
-            (ConsumersControl::LogTime(reported), epoch) => {
+            (ConsumersControl::LogTime(reported, gate), epoch) => {
+                self.context.gate = gate;
                 self.context.log_clock = Some(LogClock {
                     reported,
                     reported_at: now,
@@ -195,6 +208,7 @@ impl ConsumerCore {
             (ConsumersControl::End, _) => {
                 self.end_epoch();
                 self.context.log_clock = None;
+                self.context.gate = FeatureGate::Closed;
             }
             (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),

@@ -13,6 +13,7 @@ use raftlog_raft::message::LogPosition;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::entry::{ClientSessionSequence, LogEntry, Payload};
+use crate::feature_gate::FeatureGateState;
 use crate::keys::{IdempotencyDigest, IdempotencyKeyRecord};
 use crate::parked::ParkedOperationSet;
 use crate::replicated_state::{EntryValidationError, ReplicatedState, ReplicatedStateUndo};
@@ -213,6 +214,12 @@ impl ReplicaLogState {
         } else {
             OperationIndex(0)
         }
+    }
+
+    /// Whether a committed entry has used a feature of level 6.
+    pub fn rejects_old_archivers(&self) -> bool {
+        let first = self.undo.front();
+        first.map_or(self.replicated.feature_gate, |undo| undo.feature_gate) == FeatureGateState::Used
     }
 
     /// The committed execution progress mark.

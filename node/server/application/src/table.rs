@@ -60,6 +60,12 @@ impl ReplicatedKvTable {
         self.groups.iter().map(|(name, group)| (name, &group.values))
     }
 
+    /// Whether this group is too large for feature level 5.
+    pub fn exceeds_share(&self, name: &str) -> bool {
+        let group = self.groups.get(name);
+        group.is_some_and(|group| name_bytes(name) + group.bytes > CHANGES_BYTES_MAX)
+    }
+
     /// The size of all keys and values in their encoding.
     pub fn bytes(&self) -> usize {
         self.bytes

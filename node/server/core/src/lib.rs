@@ -199,6 +199,7 @@ impl NodeCore {
             }
             NodeInput::HistoryCopied { id, operations } => member.history_copied(id, operations, store),
             NodeInput::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
+            NodeInput::ArchiverCalled(call) => member.raft_mut().archiver_called(now, call),
             NodeInput::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
             NodeInput::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
             NodeInput::Tick => {

@@ -59,6 +59,7 @@ impl LogSizeEstimator {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::Recovered { .. }
+            | Payload::ArchiverCall(_)
             | Payload::FeatureLevel(_) => {}
         }
         let marked = self.marks.back().map_or(0, |(_, total)| *total);

@@ -42,6 +42,8 @@ impl FeatureLevel {
     pub const CHUNKS: Self = Self::FINE_OWNERS;
     /// The hash of the content that is stored with an idempotency key leaves out the trace context.
     pub const UNTRACED_KEYS: Self = Self::FINE_OWNERS;
+    /// Operations may expire, and consumers have further settings and larger tables. Archivers have to support it as well.
+    pub const EXPIRY: Self = Self(NonZeroU8::MIN.saturating_add(5));
     /// The highest level that a cluster which keeps all operations reaches without a command. Higher levels may change how it stores its
     /// history, so its owner chooses the time.
     pub const AUTOMATIC_WITH_HISTORY: Self = Self::CONSUMERS;

@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
+use raftlog_application::feature_gate::FeatureGateBlocker;
 use raftlog_application::keys::KEY_STEP;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tonic::{Code, Status};
@@ -123,6 +124,22 @@ pub(crate) fn feature_unavailable(needed: FeatureLevel, why: impl Display) -> St
     };
     let message =
         format!("{feature} needs feature level {needed}, which the cluster does not have yet: {why}");
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+}
+
+/// The error for a feature of level 6 that may not be used now.
+pub(crate) fn gate_closed(
+    feature: &str,
+    blocker: &FeatureGateBlocker,
+    level_blocker: Option<FeatureLevelBlocker>,
+) -> Status {
+    let message = match blocker {
+        FeatureGateBlocker::Level => {
+            let why = level_blocker.unwrap_or(FeatureLevelBlocker::Raising);
+            format!("{feature} needs feature level 6, which the cluster does not have yet: {why}")
+        }
+        FeatureGateBlocker::OldArchiver { .. } => format!("{feature} cannot be used yet, because {blocker}"),
+    };
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 

@@ -12,7 +12,10 @@ use super::{MalformedMessageError, feature_level};
 pub(super) fn entry_to_wire(entry: LogEntry) -> v1::Entry {
     let kind = match entry.payload {
         Payload::Noop => Kind::Noop(v1::Noop {}),
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_) => {
+        Payload::Submission(_)
+        | Payload::Parking { .. }
+        | Payload::ConsumerCheckpoint(_)
+        | Payload::ArchiverCall(_) => {
             unreachable!("the kinds from feature level 3 on are sent in packed_entries")
         }
         Payload::Operation(operation) => Kind::Operation(operation_to_wire(operation)),

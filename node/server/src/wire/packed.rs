@@ -52,7 +52,10 @@ impl CachingEntryEncoder {
 
 fn is_always_packed(entry: &LogEntry) -> bool {
     match entry.payload {
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_) => true,
+        Payload::Submission(_)
+        | Payload::Parking { .. }
+        | Payload::ConsumerCheckpoint(_)
+        | Payload::ArchiverCall(_) => true,
         Payload::Noop
         | Payload::Operation(_)
         | Payload::Configuration(_)
@@ -102,6 +105,7 @@ fn encode(entries: &[LogEntry]) -> Option<Bytes> {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => return None,
         };

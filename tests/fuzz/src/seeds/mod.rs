@@ -381,7 +381,10 @@ fn wire_entry(entry: LogEntry) -> v1::Entry {
                 acknowledged_through: stamp.acknowledged_through,
             })
         }
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_) => {
+        Payload::Submission(_)
+        | Payload::Parking { .. }
+        | Payload::ConsumerCheckpoint(_)
+        | Payload::ArchiverCall(_) => {
             unreachable!("these are sent in packed_entries")
         }
         Payload::SessionOpened => Kind::SessionOpened(v1::SessionOpened {}),

@@ -186,6 +186,7 @@ fn change(entries: &mut [LogEntry], changed: OperationIndex) {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => {}
         }

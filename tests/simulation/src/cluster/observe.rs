@@ -305,6 +305,7 @@ fn observe_changes(
                 | Payload::SessionOpened
                 | Payload::Parking { .. }
                 | Payload::ConsumerCheckpoint(_)
+                | Payload::ArchiverCall(_)
                 | Payload::Recovered { .. },
             ) => {}
         }
@@ -324,6 +325,7 @@ fn observe_changes(
         | Payload::ExecutionProgress { .. }
         | Payload::Parking { .. }
         | Payload::ConsumerCheckpoint(_)
+        | Payload::ArchiverCall(_)
         | Payload::Recovered { .. }
         | Payload::FeatureLevel(_) => false,
     };
@@ -400,6 +402,7 @@ fn observed_entry(log: &ReplicaLog, index: LogIndex) -> ObservedLogEntry {
         | Payload::Configuration(_)
         | Payload::SessionOpened
         | Payload::Recovered { .. }
+        | Payload::ArchiverCall(_)
         | Payload::FeatureLevel(_) => {}
     }
     ObservedLogEntry {

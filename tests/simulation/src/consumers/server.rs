@@ -192,7 +192,7 @@ impl ConsumerCoreWithOracle {
                 };
             }
             ConsumersControl::End => (self.loaded, self.epoch, self.log_time) = Default::default(),
-            ConsumersControl::LogTime(time) => self.log_time = Some((*time, now)),
+            ConsumersControl::LogTime(time, _) => self.log_time = Some((*time, now)),
             ConsumersControl::Full(is_full) => {
                 if *is_full {
                     world.coverage.count(CoveragePoint::CheckpointsPaused);

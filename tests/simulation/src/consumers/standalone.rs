@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
@@ -474,7 +475,7 @@ impl ConsumerSimRun {
         if !self.has_log_clock {
             return Ok(());
         }
-        self.control(ConsumersControl::LogTime(self.log_time()))
+        self.control(ConsumersControl::LogTime(self.log_time(), FeatureGate::Open))
     }
 
     fn control(&mut self, control: ConsumersControl) -> InvariantResult {

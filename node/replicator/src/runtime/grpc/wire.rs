@@ -9,7 +9,7 @@ use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
 use raftlog_replicate_log::MalformedReplicationMessage;
-use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
+use raftlog_replicate_log::relayed::{GATED_FEATURE, OUTSIDE_PREFIXES};
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
 
@@ -79,6 +79,16 @@ pub(in crate::runtime) fn consumer_rejected(
             let mut rejected = status(Code::PermissionDenied, rejection.reason(), rejection.to_string());
             let lines = BinaryMetadataValue::from_bytes(outside.join("\n").as_bytes());
             rejected.metadata_mut().insert_bin(OUTSIDE_PREFIXES, lines);
+            return rejected;
+        }
+        ConsumerRejection::GateClosed(feature) => {
+            let mut rejected = status(
+                Code::FailedPrecondition,
+                rejection.reason(),
+                rejection.to_string(),
+            );
+            let feature = BinaryMetadataValue::from_bytes(feature.as_bytes());
+            rejected.metadata_mut().insert_bin(GATED_FEATURE, feature);
             return rejected;
         }
         ConsumerRejection::NoSuchConsumer(_) => Code::NotFound,

@@ -9,6 +9,7 @@ use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 
 use super::{ClientSessionSequence, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, Submission};
 use crate::codec::{LogDecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
+use crate::feature_gate::FeatureGateState;
 use crate::parked::ParkedOperationSetDelta;
 use crate::table;
 
@@ -24,6 +25,7 @@ const KIND_FEATURE_LEVEL: u8 = 8;
 const KIND_SUBMISSION: u8 = 9;
 const KIND_PARKING: u8 = 10;
 const KIND_CONSUMER_CHECKPOINT: u8 = 11;
+const KIND_ARCHIVER_CALL: u8 = 12;
 
 impl LogEntry {
     /// Appends the encoding: little-endian, `log_index u64, term u64, operation_index u64, running_hash u64, kind u8`,
@@ -72,6 +74,10 @@ impl LogEntry {
             Payload::ConsumerCheckpoint(changes) => {
                 out.put_u8(KIND_CONSUMER_CHECKPOINT);
                 changes.encode(out);
+            }
+            Payload::ArchiverCall(call) => {
+                out.put_u8(KIND_ARCHIVER_CALL);
+                out.put_u64_le(FeatureGateState::Called(*call).encode());
             }
             Payload::Recovered {
                 parent,
@@ -131,6 +137,10 @@ impl LogEntry {
             KIND_CONSUMER_CHECKPOINT => {
                 Payload::ConsumerCheckpoint(Arc::new(table::ReplicatedKvTableDelta::decode(from)?))
             }
+            KIND_ARCHIVER_CALL => match FeatureGateState::decode(get_u64(from)?) {
+                Some(FeatureGateState::Called(call)) => Payload::ArchiverCall(call),
+                _ => return Err(LogDecodeError::Field("call of an archiver")),
+            },
             KIND_RECOVERED => Payload::Recovered {
                 parent: ClusterId::new(get_u64(from)?).ok_or(LogDecodeError::Field("parent"))?,
                 configuration: decode_configuration(from)?,

@@ -14,6 +14,7 @@ use raftlog_raft::log::{self, ControlPayload, LastCompactedEntryInfo};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 
+use crate::feature_gate::StoredArchiverCall;
 use crate::keys::IdempotencyKeyFingerprint;
 use crate::parked::ParkedOperationSetDelta;
 use crate::table;
@@ -76,6 +77,8 @@ pub enum Payload {
     },
     /// A checkpoint of consumers, from feature level 4 on.
     ConsumerCheckpoint(Arc<table::ReplicatedKvTableDelta>),
+    /// The call of an archiver, which decides the [gate](crate::feature_gate), from feature level 6 on.
+    ArchiverCall(StoredArchiverCall),
     /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
     /// cluster begins here, with this configuration, without sessions, and without the leases and waits of consumers.
     Recovered {
@@ -123,6 +126,7 @@ impl Payload {
             | Self::ExecutionProgress { .. }
             | Self::Parking { .. }
             | Self::ConsumerCheckpoint(_)
+            | Self::ArchiverCall(_)
             | Self::Recovered { .. }
             | Self::FeatureLevel(_) => None,
         }
@@ -151,6 +155,7 @@ impl Payload {
             | Self::ExecutionProgress { .. }
             | Self::Parking { .. }
             | Self::ConsumerCheckpoint(_)
+            | Self::ArchiverCall(_)
             | Self::Recovered { .. }
             | Self::FeatureLevel(_) => (after, before),
         }
@@ -196,6 +201,7 @@ impl LogEntry {
                 Payload::Noop
                 | Payload::SessionOpened
                 | Payload::ExecutionProgress { .. }
+                | Payload::ArchiverCall(_)
                 | Payload::FeatureLevel(_) => 0,
             }
     }
@@ -211,6 +217,7 @@ impl LogEntry {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => 0,
         }
@@ -227,6 +234,7 @@ impl LogEntry {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => None,
         }
@@ -245,6 +253,7 @@ impl LogEntry {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => false,
         }
@@ -295,6 +304,7 @@ impl log::RaftEntry for LogEntry {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. } => None,
         }
     }

@@ -1,9 +1,10 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
 //! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `ticks`, `outputs`,
-//! `execution_mark` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
+//! `execution_mark`, `archivers` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
 
 mod admission;
+mod archivers;
 mod checkpoints;
 mod conditions;
 mod duplicates;
@@ -30,6 +31,7 @@ use crate::entry::LogEntry;
 use crate::log_state::ReplicaLogState;
 use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
+use archivers::ArchiverCallState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
 use ticks::StateMachineTimerState;
@@ -45,6 +47,7 @@ pub struct RaftReplica {
     raft: Raft<ConsensusCallbacks>,
     /// The open streams of proposals that have reached this member.
     pub(crate) streams: BTreeMap<ProposalStreamId, ProposalStreamState>,
+    archivers: ArchiverCallState,
     duplicates: PendingDuplicateChecks,
     ticks: StateMachineTimerState,
     /// The last lookup of subjects, in any term.
@@ -134,6 +137,7 @@ impl RaftReplica {
                 now,
             ),
             streams: BTreeMap::new(),
+            archivers: ArchiverCallState::default(),
             duplicates: PendingDuplicateChecks::default(),
             ticks: StateMachineTimerState::default(),
             last_lookup: 0,

@@ -13,6 +13,7 @@ use raftlog_raft::message::LogPosition;
 use thiserror::Error;
 
 use crate::entry::{ChainedHashes, LogEntry, Payload, Submission};
+use crate::feature_gate::FeatureGateState;
 use crate::keys::{self, IdempotencyKeyRecord, IdempotencyKeyTable, KEYS_PER_SESSION};
 use crate::parked::{ParkedOperationSet, ParkedOperationSetDelta};
 use crate::session::{self, SessionTable};
@@ -69,6 +70,8 @@ pub struct ReplicatedState {
     pub parent: Option<RecoverySourceCluster>,
     /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
     pub feature_level: FeatureLevel,
+    /// Whether a feature of level 6 was used, or an old archiver has called.
+    pub feature_gate: FeatureGateState,
     /// The only rule of [`FeatureLevel::REHEARSED`], which no binary supports: it counts the entries at that level.
     /// The count differs if a member changes its rules at a different entry than others.
     pub rehearsed: u64,
@@ -89,6 +92,7 @@ pub struct ReplicatedStateUndo {
     pub(crate) table: Option<Box<table::ReplicatedKvTableDelta>>,
     pub(crate) table_revision: u64,
     pub(crate) feature_level: FeatureLevel,
+    pub(crate) feature_gate: FeatureGateState,
     pub(crate) outputs: u64,
     pub(crate) configuration: Option<MembershipConfig>,
     pub(crate) session: Option<session::SessionUndo>,
@@ -233,6 +237,7 @@ impl ReplicatedState {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => {}
         }
@@ -282,6 +287,9 @@ impl ReplicatedState {
             Payload::Parking { .. } if !self.has_attributes() => {
                 Err(EntryValidationError::Form(at, self.feature_level))
             }
+            Payload::ArchiverCall(_) if self.feature_level < FeatureLevel::EXPIRY => {
+                Err(EntryValidationError::Form(at, self.feature_level))
+            }
             Payload::Parking { changes, .. } if !self.parked.accepts(changes, operation_index) => {
                 Err(EntryValidationError::Parking(at))
             }
@@ -305,6 +313,7 @@ impl ReplicatedState {
             | Payload::ExecutionProgress { .. }
             | Payload::Parking { .. }
             | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => Ok(()),
         }
@@ -343,6 +352,7 @@ impl ReplicatedState {
             table: None,
             table_revision: self.table_revision,
             feature_level: self.feature_level,
+            feature_gate: self.feature_gate,
             outputs: self.outputs,
             configuration: None,
             session: None,
@@ -352,7 +362,7 @@ impl ReplicatedState {
             self.rehearsed += 1;
         }
         match &entry.payload {
-            Payload::Noop => {}
+            Payload::Noop | Payload::ArchiverCall(_) => {}
             Payload::Operation(operation) => {
                 undo.session = operation.session.as_ref().map(|stamp| {
                     self.sessions
@@ -427,9 +437,24 @@ impl ReplicatedState {
                 self.feature_level = *level;
             }
         }
+        self.update_gate(&entry.payload);
         self.operation_index = entry.operation_index;
         self.running_hash = entry.running_hash;
         undo
+    }
+
+    /// Records the first use of a feature of level 6, and the calls of archivers until then. The payload is already applied.
+    fn update_gate(&mut self, payload: &Payload) {
+        if self.feature_level < FeatureLevel::EXPIRY || self.feature_gate == FeatureGateState::Used {
+            return;
+        }
+        if let Payload::ArchiverCall(call) = payload {
+            self.feature_gate = FeatureGateState::Called(*call);
+        } else if payload.submission().is_some_and(Submission::uses_gated_feature)
+            || matches!(payload, Payload::ConsumerCheckpoint(changes) if changes.uses_gated_feature(&self.table))
+        {
+            self.feature_gate = FeatureGateState::Used;
+        }
     }
 
     /// Applies an entry like [`ReplicatedState::apply`], permanently. `later` is the state of the same log after this or later
@@ -453,6 +478,7 @@ impl ReplicatedState {
         if undo.feature_level >= FeatureLevel::REHEARSED {
             self.rehearsed = self.rehearsed.saturating_sub(1);
         }
+        self.feature_gate = undo.feature_gate;
         self.outputs = undo.outputs;
         self.parked_revision = undo.parked_revision;
         if let Some(changes) = undo.parked {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaMessage;
+use raftlog_application::feature_gate::ArchiverCall;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
@@ -80,6 +81,8 @@ pub enum NodeInput {
     },
     /// Ends the delay before a leader raises the feature level. The status shows the result.
     RaiseFeatureLevel,
+    /// An archiver has called this node, its replicator, or another member.
+    ArchiverCalled(ArchiverCall),
     /// The response to [`NodeOutput::LookUpSubjects`].
     SubjectsFound {
         /// The ID of that output.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::feature_gate::{ArchiverCall, FeatureGateBlocker};
 use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ReadIndexCounts;
@@ -145,6 +146,12 @@ pub struct NodeCoreStatus {
     pub supports: FeatureLevelRange,
     /// Why this leader has not raised the feature level to the highest of its version.
     pub feature_level_blocker: Option<FeatureLevelBlocker>,
+    /// Why the features of level 6 may not be used now. Only a leader knows of all archivers.
+    pub feature_gate_blocker: Option<FeatureGateBlocker>,
+    /// The latest call of an archiver, of which the leader has to learn.
+    pub archiver_call: Option<ArchiverCall>,
+    /// A committed entry has used a feature of level 6.
+    pub rejects_old_archivers: bool,
     /// The cluster is new, and its clients wait a moment for its feature level.
     pub is_bootstrapping: bool,
     /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.

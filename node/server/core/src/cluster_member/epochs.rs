@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_application::RaftReplica;
+use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::{CHANGES_BYTES_MAX, ReplicatedKvTableDelta};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
@@ -58,6 +59,8 @@ struct ActiveConsumerEpoch {
     is_full: bool,
     /// When the replicator was last sent the log time, which also permits it to store leases.
     time_sent_at: Option<MonotonicTime>,
+    /// The gate that was sent with it.
+    gate: FeatureGate,
     /// When to check for consumers with a delay again.
     next_delay_check: MonotonicTime,
     /// A consumer had a delay at the last check.
@@ -111,9 +114,12 @@ impl ActiveConsumerEpoch {
             self.has_delays = raft.log().replicated_state().table.has_delays();
             is_due |= self.has_delays;
         }
+        let gate = raft.feature_gate(now);
+        is_due |= gate != self.gate;
         if is_due && stores_leases(raft) {
+            self.gate = gate;
             self.time_sent_at = Some(now);
-            send(ConsumersControl::LogTime(raft.next_time(now)), outputs);
+            send(ConsumersControl::LogTime(raft.next_time(now), gate), outputs);
         }
     }
 }
@@ -341,6 +347,7 @@ impl ConsumerEpochManager {
                 unconfirmed: None,
                 is_full: false,
                 time_sent_at: None,
+                gate: FeatureGate::Closed,
                 next_delay_check: now,
                 has_delays: false,
             };

@@ -345,6 +345,7 @@ impl JoinedNodeCore {
             self.wal_io.repair(&mut store.wal);
         }
         has_more |= self.poll_transfers(now, store, outputs)?;
+        has_more |= self.raft.store_archiver_call(now);
         has_more |= self.poll_feed(now, store, outputs);
         has_more |= self.replicator.poll_mark(now, &mut self.raft);
         // Outputs come before the tick, because an output also tells the state machine the time.

@@ -62,6 +62,9 @@ impl JoinedNodeCore {
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
         status.parent = self.parent();
         status.feature_level_blocker = raft.feature_level_blocker(now);
+        status.feature_gate_blocker = raft.feature_gate_blocker(now);
+        status.archiver_call = raft.archiver_call().cloned();
+        status.rejects_old_archivers = log.state().rejects_old_archivers();
         status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;
         status.keys = self.key_stats();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
@@ -26,10 +27,10 @@ pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
     NodeConfig { supports, ..config }
 }
 
-/// Replaces a group by one of this many values of 50,000 bytes.
+/// Replaces a group by one of this many values of 50,000 bytes. Their keys are those of queues, which use no feature of level 6.
 pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedKvTableDelta> {
     let group: TableGroup = (0..values)
-        .map(|key| (vec![key].into(), vec![key; 50_000].into()))
+        .map(|key| (vec![b'q', key].into(), vec![key; 50_000].into()))
         .collect();
     Arc::new(ReplicatedKvTableDelta(vec![KvTableGroupChange::replacing(
         &name.into(),
@@ -92,7 +93,7 @@ impl NodeReplicatorFixture {
 
     pub(super) fn sent_controls(&mut self) -> Vec<ConsumersControl> {
         let mut told = self.sent_controls_with_times();
-        told.retain(|control| !matches!(control, LogTime(_)));
+        told.retain(|control| !matches!(control, LogTime(..)));
         told
     }
 
@@ -327,20 +328,23 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
     let time = UnixMicros(1_700_000_000_000_000);
     pod.node.handle(NodeInput::WallClock(time));
     pod.connect();
-    assert_controls(&pod.sent_controls_with_times(), &[LogTime(time), Begin(2)]);
+    assert_controls(
+        &pod.sent_controls_with_times(),
+        &[LogTime(time, FeatureGate::Open), Begin(2)],
+    );
     pod.node.run(60 * SECOND);
     assert_controls(&pod.sent_controls_with_times(), &[]);
     pod.send(checkpoint(2, replace_group("a", 1)));
     assert_controls(
         &pod.sent_controls_with_times(),
-        &[LogTime(time + 60 * SECOND), Committed],
+        &[LogTime(time + 60 * SECOND, FeatureGate::Open), Committed],
     );
     pod.node.run(4 * SECOND);
     assert_controls(&pod.sent_controls_with_times(), &[]);
     pod.node.run(3 * SECOND);
     let told = pod.sent_controls_with_times();
     assert!(
-        matches!(told[..], [LogTime(next)] if next >= time + 65 * SECOND),
+        matches!(told[..], [LogTime(next, _)] if next >= time + 65 * SECOND),
         "{told:?}"
     );
 }
@@ -371,5 +375,5 @@ fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
     pod.node.handle(NodeInput::RaiseFeatureLevel);
     pod.node.run(Duration::ZERO);
     assert_eq!(pod.status().feature_level, Some(FeatureLevel::LATEST));
-    assert!(matches!(pod.sent_controls_with_times()[..], [LogTime(_)]));
+    assert!(matches!(pod.sent_controls_with_times()[..], [LogTime(..)]));
 }

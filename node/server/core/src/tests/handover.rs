@@ -31,7 +31,7 @@ impl LeaderLearnerFixture {
             .to_replicator
             .drain(..)
             .filter_map(|message| match message {
-                ToReplicator::Consumers(control) if !matches!(control, LogTime(_)) => Some(control),
+                ToReplicator::Consumers(control) if !matches!(control, LogTime(..)) => Some(control),
                 _ => None,
             });
         controls.collect()

@@ -11,7 +11,7 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::relayed::{BEFORE_START, OUTSIDE_PREFIXES, UNCHECKED};
+use raftlog_replicate_log::relayed::{BEFORE_START, GATED_FEATURE, OUTSIDE_PREFIXES, UNCHECKED};
 use raftlog_time::UnixMicros;
 use tokio::time::Instant;
 use tonic::Status;
@@ -22,6 +22,7 @@ use super::kind::ConsumerRpcCategory;
 use super::{ConsumerRouter, encoded, errors, identity, methods};
 use crate::grpc::operations::LocalOrLeaderRoute;
 use crate::grpc::origin::RequestCallerInfo;
+use crate::grpc::rejection;
 
 /// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -107,6 +108,12 @@ impl ConsumerRouter {
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
         let response = encoded::call(channel, PathAndQuery::from_static(CALL_CONSUMERS), call).await;
+        if let Err(status) = &response
+            && let Some(feature) = status.metadata().get_bin(GATED_FEATURE)
+        {
+            let feature = feature.to_bytes().unwrap_or_default();
+            self.check_gate(&String::from_utf8_lossy(&feature)).await?;
+        }
         let response = response.map_err(|status| {
             let lacks_level = error::reason_of(&status).as_deref() == Some(reason::FEATURE_UNAVAILABLE);
             if let Some(outside) = status.metadata().get_bin(OUTSIDE_PREFIXES) {
@@ -124,6 +131,20 @@ impl ConsumerRouter {
             }
         })?;
         encoded::first_field(response).ok_or_else(errors::connection_broken)
+    }
+
+    /// Fails unless this feature of level 6 may be used now.
+    async fn check_gate(&self, feature: &str) -> Result<(), Status> {
+        let _asking = self.core_requests.acquire().await;
+        let own = self.node.core.status().await;
+        match &own.feature_gate_blocker {
+            Some(blocker) => Err(rejection::gate_closed(
+                feature,
+                blocker,
+                own.feature_level_blocker,
+            )),
+            None => Ok(()),
+        }
     }
 
     /// If the start of the request is a time, returns an index up to which all operations are earlier: see [`BEFORE_START`].

@@ -77,6 +77,7 @@ const WITHOUT_DATA: &[&str] = &[
     "Raft/TimeoutNow",
     "Raft/CompareHash",
     "Raft/AnnounceAddresses",
+    "Raft/ReportArchiver",
     "Raft/ReadResults",
     "Replicator/HashOperations",
     "Replicator/LookUpSubjects",
