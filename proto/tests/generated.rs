@@ -75,6 +75,8 @@ fn generated_code_is_up_to_date() {
         .message_attribute(".raftlog.v1.LoggedOperation", COMPARABLE)
         .message_attribute(".raftlog.v1.ExecutionOutcomes", COMPARABLE)
         .message_attribute(".raftlog.v1.ExecutorStatus", COMPARABLE)
+        .message_attribute(".raftlog.v1.ExpiryReviewResponse", COMPARABLE)
+        .message_attribute(".raftlog.v1.ExpiryStatus", COMPARABLE)
         .message_attribute(".raftlog.v1.ReplicatorStatus", COMPARABLE)
         .out_dir(fresh.path())
         .compile_fds(descriptors)
