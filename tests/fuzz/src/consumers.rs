@@ -16,6 +16,7 @@ use raftlog_consumers::{
     ConsumerReadRequest, ConsumerReadResult, Request, Response, stored,
 };
 use raftlog_proto::v1;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -225,7 +226,7 @@ impl ConsumerFuzzHarness {
                 ConsumerEffect::FilterNarrowed { .. } => {}
                 ConsumerEffect::Checkpoint(checkpoint) => {
                     let is_empty_last = checkpoint.is_last && checkpoint.changes.0.is_empty();
-                    assert!(is_empty_last || self.table.accepts(&checkpoint.changes));
+                    assert!(is_empty_last || self.table.accepts(&checkpoint.changes, FeatureLevel::LATEST));
                     self.table.apply(&checkpoint.changes);
                     stored::decode(&self.table).expect("the next leader can decode the table");
                 }

@@ -260,11 +260,11 @@ impl ReplicaLogState {
         first.map_or(self.replicated.table_revision, |undo| undo.table_revision)
     }
 
-    /// The committed table. It visits all uncommitted entries, and copies only the groups that they change.
+    /// The committed table. It visits all uncommitted entries, and copies only the pages that they change.
     pub fn committed_table(&self) -> ReplicatedKvTable {
         let mut table = self.replicated.table.clone();
         for changes in self.undo.iter().rev().filter_map(|undo| undo.table.as_deref()) {
-            table.apply(changes);
+            table.undo(changes);
         }
         table
     }

@@ -53,14 +53,19 @@ impl ReplicatedState {
 
     /// The next entries, after which the log has feature level 4 or higher, and exactly that table.
     pub fn payloads_for_table(&self, table: &ReplicatedKvTable) -> Vec<Payload> {
-        let level = FeatureLevel::CONSUMERS;
+        let has_split_group = table.to_changes().any(|change| !change.clears);
+        let level = if has_split_group {
+            FeatureLevel::QUEUE_POOL
+        } else {
+            FeatureLevel::CONSUMERS
+        };
         let raise = (self.feature_level < level).then_some(Payload::FeatureLevel(level));
         if self.table == *table {
             return raise.into_iter().collect();
         }
         let removals =
             (self.table.groups()).map(|(name, _)| KvTableGroupChange::replacing(name, &TableGroup::new()));
-        let changes = removals.chain(table.groups_after(""));
+        let changes = removals.chain(table.to_changes());
         let changes =
             changes.map(|change| Payload::ConsumerCheckpoint(Arc::new(ReplicatedKvTableDelta(vec![change]))));
         raise.into_iter().chain(changes).collect()

@@ -44,6 +44,8 @@ impl FeatureLevel {
     pub const UNTRACED_KEYS: Self = Self::FINE_OWNERS;
     /// Operations may expire, and consumers have further settings and larger tables. Archivers have to support it as well.
     pub const EXPIRY: Self = Self(NonZeroU8::MIN.saturating_add(5));
+    /// A consumer may have more open queues than fit into one entry.
+    pub const QUEUE_POOL: Self = Self(NonZeroU8::MIN.saturating_add(5));
     /// The highest level that a cluster which keeps all operations reaches without a command. Higher levels may change how it stores its
     /// history, so its owner chooses the time.
     pub const AUTOMATIC_WITH_HISTORY: Self = Self::CONSUMERS;

@@ -139,7 +139,7 @@ fn declared() -> Vec<u8> {
 
 /// The table that [`declared`] leaves.
 fn table() -> ReplicatedKvTableDelta {
-    ReplicatedKvTableDelta(consumers::run(&declared()).groups_after("").collect())
+    ReplicatedKvTableDelta(consumers::run(&declared()).to_changes().collect())
 }
 
 /// The next leader gets that table. The owner drops the parked operation, a worker finishes the other, and leadership is transferred.

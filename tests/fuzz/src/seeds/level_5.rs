@@ -95,7 +95,7 @@ fn handed_over() -> Vec<u8> {
 
 /// The next leader gets that table. The owner ends the lease by force, drops the operation that waits, and narrows the filter.
 fn inherited() -> Vec<u8> {
-    let table = ReplicatedKvTableDelta(consumers::run(&handed_over()).groups_after("").collect());
+    let table = ReplicatedKvTableDelta(consumers::run(&handed_over()).to_changes().collect());
     let calls = [
         Request::Queues(v1::ListQueuesRequest {
             name: NAME.into(),

@@ -397,7 +397,7 @@ impl ConsumerSimRun {
                 if self.is_managed() {
                     self.skew = self.world.clients.span(SKEW_MILLISECONDS_MAX);
                 }
-                let all = ReplicatedKvTableDelta(self.world.table().groups_after("").collect());
+                let all = ReplicatedKvTableDelta(self.world.table().to_changes().collect());
                 self.control(ConsumersControl::Load(Arc::new(all)))?;
                 self.send_log_time()?;
                 self.control(ConsumersControl::Begin(epoch))?;

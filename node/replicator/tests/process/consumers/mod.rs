@@ -192,7 +192,7 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     leader.until(|leader| !leader.is_watched).await;
 
     // After a part that is too large, the valid parts alone begin no epoch.
-    let group = TableGroup::from([("k".into(), "v".into())]);
+    let group = TableGroup::from_iter([("k".into(), "v".into())]);
     let part = |numbers: std::ops::Range<u32>| {
         let mut encoded = Vec::new();
         let groups = numbers.map(|number| KvTableGroupChange::replacing(&number.to_string().into(), &group));

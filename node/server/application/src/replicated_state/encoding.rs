@@ -17,7 +17,7 @@ use crate::feature_gate::FeatureGateState;
 use crate::keys::IdempotencyKeyTable;
 use crate::parked::ParkedOperationSet;
 use crate::session::{SessionResponseFormat, SessionTable};
-use crate::table::{GROUPS_MAX, ReplicatedKvTable};
+use crate::table::{GROUPS_MAX, KvTableCursor, ReplicatedKvTable};
 
 /// This is added to the feature level in the first byte if there are groups in the table, or outputs. Version 0.2.0 decodes level 4 before
 /// it rejects the level, so it would call their fields corrupt. It rejects higher levels at once.
@@ -30,8 +30,7 @@ const OPERATION_INDEX_MAX: u64 = u64::MAX / 2;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicatedStateEncodeProgress {
     begun: bool,
-    /// The groups of the table after this name are still to be encoded.
-    groups_after: Option<Arc<str>>,
+    table: KvTableCursor,
     /// Number of idempotency keys that are encoded.
     keys: usize,
     /// Sessions last used up to here are encoded.
@@ -53,13 +52,10 @@ impl ReplicatedState {
         if !encoded.begun {
             encoded.begun = true;
             self.encode_header(out);
-            encoded.groups_after = Some(Arc::default());
         }
-        if let Some(after) = &encoded.groups_after {
-            encoded.groups_after = self.table.encode_after(after, bytes, out);
-            if encoded.groups_after.is_some() {
-                return;
-            }
+        self.table.encode_part(&mut encoded.table, bytes, out);
+        if self.table.continues_at(&encoded.table) {
+            return;
         }
         if encoded.keys < self.keys.len() {
             encoded.keys = self.keys.encode_after(encoded.keys, bytes, out);
@@ -338,6 +334,8 @@ pub struct ReplicatedStateDecoder {
     first: Option<u8>,
     /// The end of the last piece, which is incomplete without the next.
     rest: Bytes,
+    /// The next change of the table continues its last group.
+    is_within_group: bool,
     /// The state so far; `None` until everything before the groups, keys and sessions is there.
     decoded: Result<Option<(ReplicatedState, UndecodedStateItemCounts)>, LogDecodeError>,
 }
@@ -349,6 +347,7 @@ impl ReplicatedStateDecoder {
             at,
             first: None,
             rest: Bytes::new(),
+            is_within_group: false,
             decoded: Ok(None),
         }
     }
@@ -395,8 +394,12 @@ impl ReplicatedStateDecoder {
                     ..
                 },
             ))) => {
-                replicated_state.table.decode_next(from)?;
-                *missing -= 1;
+                replicated_state.table.decode_next(
+                    from,
+                    replicated_state.feature_level,
+                    &mut self.is_within_group,
+                )?;
+                *missing -= usize::from(!self.is_within_group);
             }
             Ok(Some((
                 replicated_state,

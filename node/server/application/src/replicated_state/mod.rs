@@ -89,7 +89,7 @@ pub struct ReplicatedStateUndo {
     pub(crate) parked: Option<Box<ParkedOperationSetDelta>>,
     pub(crate) parked_revision: u64,
     /// The changes that restore the table.
-    pub(crate) table: Option<Box<table::ReplicatedKvTableDelta>>,
+    pub(crate) table: Option<Box<table::KvTableUndo>>,
     pub(crate) table_revision: u64,
     pub(crate) feature_level: FeatureLevel,
     pub(crate) feature_gate: FeatureGateState,
@@ -194,7 +194,7 @@ impl ReplicatedState {
 
     /// Whether the next entry may change the table like this.
     pub fn accepts(&self, changes: &table::ReplicatedKvTableDelta) -> bool {
-        self.feature_level >= FeatureLevel::CONSUMERS && self.table.accepts(changes)
+        self.feature_level >= FeatureLevel::CONSUMERS && self.table.accepts(changes, self.feature_level)
     }
 
     /// The limit on idempotency keys.
@@ -486,7 +486,7 @@ impl ReplicatedState {
         }
         self.table_revision = undo.table_revision;
         if let Some(changes) = undo.table {
-            self.table.apply(&changes);
+            self.table.undo(&changes);
         }
         if !self.has_attributes() {
             self.attributes_from = OperationIndex(0);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use raftlog_application::RaftReplica;
 use raftlog_application::feature_gate::FeatureGate;
-use raftlog_application::table::{CHANGES_BYTES_MAX, ReplicatedKvTableDelta};
+use raftlog_application::table::{CHANGES_BYTES_MAX, KvTableCursor, ReplicatedKvTableDelta};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
@@ -45,8 +45,8 @@ pub(super) struct ConsumerEpochManager {
 enum ConsumerEpochState {
     #[default]
     Ended,
-    /// The table is being sent in this term. Its groups up to and including this name were sent.
-    Loading(Term, Arc<str>),
+    /// The table is being sent in this term. The next part begins at the cursor.
+    Loading(Term, KvTableCursor),
     Active(ActiveConsumerEpoch),
 }
 
@@ -324,18 +324,19 @@ impl ConsumerEpochManager {
 
     /// Sends the next part of the table, and begins the epoch after the last.
     fn load(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<NodeOutput>) {
-        let after = match &self.state {
-            ConsumerEpochState::Ended => "",
-            ConsumerEpochState::Loading(_, after) => after,
+        let mut cursor = match &self.state {
+            ConsumerEpochState::Ended => KvTableCursor::default(),
+            ConsumerEpochState::Loading(_, cursor) => cursor.clone(),
             ConsumerEpochState::Active(_) => return,
         };
         let Some(term) = raft.checkpoints_in().filter(|_| !self.is_part_queued) else {
             return;
         };
         let table = &raft.log().replicated_state().table;
-        let (part, has_more) = table.part_after(after, CHANGES_BYTES_MAX);
-        if let Some(last) = part.0.last() {
-            self.state = ConsumerEpochState::Loading(term, Arc::clone(&last.name));
+        let part = table.next_part(&mut cursor, CHANGES_BYTES_MAX);
+        let has_more = table.continues_at(&cursor);
+        if !part.0.is_empty() {
+            self.state = ConsumerEpochState::Loading(term, cursor);
             self.is_part_queued = true;
             send(ConsumersControl::Load(Arc::new(part)), outputs);
         }

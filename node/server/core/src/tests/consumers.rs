@@ -352,7 +352,7 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
 #[test]
 fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay() {
     let mut pod = NodeReplicatorFixture::in_epoch(config(1));
-    let group = TableGroup::from([("d".into(), vec![1; 8].into())]);
+    let group = TableGroup::from_iter([("d".into(), vec![1; 8].into())]);
     let delayed = Arc::new(ReplicatedKvTableDelta(vec![KvTableGroupChange::replacing(
         &"a".into(),
         &group,

@@ -122,7 +122,7 @@ fn load_of_both() -> ConsumersControl {
     let mut table = ReplicatedKvTable::default();
     table.apply(&replace_group("a", 1));
     table.apply(&replace_group("b", 1));
-    Load(Arc::new(ReplicatedKvTableDelta(table.groups_after("").collect())))
+    Load(Arc::new(ReplicatedKvTableDelta(table.to_changes().collect())))
 }
 
 #[test]

@@ -1,16 +1,23 @@
 //! The replicated table: groups of keyed values, from feature level 4 on. Each consumer is a group, but nothing here knows what the
 //! values mean.
 
+mod group;
+mod parts;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
+use raftlog_raft::feature::FeatureLevel;
 
 use crate::codec::{LogDecodeError, get_bytes, get_flag, get_text, get_u16, get_u32, put_bytes, put_text};
+pub use group::TableGroup;
+pub use parts::KvTableCursor;
 
-/// Maximum size of the changes in one entry, by [`KvTableGroupChange::bytes`]. Every group fits into one entry.
+/// Maximum size of the changes in one entry, by [`KvTableGroupChange::bytes`]. Below feature level 6, every group fits into one entry.
 pub const CHANGES_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of the table. The largest pool of open queues needs less than half of it.
+pub const TABLE_BYTES_MAX: usize = 2 << 30;
 /// Maximum number of groups.
 pub const GROUPS_MAX: usize = 128;
 
@@ -21,22 +28,23 @@ const LENGTH_BYTES: usize = size_of::<u16>();
 /// The size of `clears` and of `is_present` in the encoding.
 const FLAG_BYTES: usize = size_of::<u8>();
 
-/// The values of a group by their keys. Keys and values are shorter than 64 KiB.
-pub type TableGroup = BTreeMap<Bytes, Bytes>;
-
-/// The groups by their names. No group is empty. Clones share the groups that neither changes.
+/// The groups by their names. No group is empty. Clones share the values that neither changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicatedKvTable {
-    groups: BTreeMap<Arc<str>, SizedKvTableGroup>,
+    groups: BTreeMap<Arc<str>, TableGroup>,
     /// The sum of the bytes of all groups.
     bytes: usize,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct SizedKvTableGroup {
-    values: Arc<TableGroup>,
-    /// The sum of [`value_bytes`].
-    bytes: usize,
+/// Undoes a [`ReplicatedKvTableDelta`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KvTableUndo(Vec<KvTableGroupUndo>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum KvTableGroupUndo {
+    Change(KvTableGroupChange),
+    /// The group was cleared. Keeping it costs less than a change with all its values.
+    Restore(Arc<str>, TableGroup),
 }
 
 /// A change of one group.
@@ -56,14 +64,8 @@ pub struct ReplicatedKvTableDelta(pub Vec<KvTableGroupChange>);
 
 impl ReplicatedKvTable {
     /// The groups, by name.
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<TableGroup>)> {
-        self.groups.iter().map(|(name, group)| (name, &group.values))
-    }
-
-    /// Whether this group is too large for feature level 5.
-    pub fn exceeds_share(&self, name: &str) -> bool {
-        let group = self.groups.get(name);
-        group.is_some_and(|group| name_bytes(name) + group.bytes > CHANGES_BYTES_MAX)
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &TableGroup)> {
+        self.groups.iter()
     }
 
     /// The size of all keys and values in their encoding.
@@ -71,123 +73,68 @@ impl ReplicatedKvTable {
         self.bytes
     }
 
-    /// The groups whose names come after `after`, each as a change of an empty table. No name is empty.
-    pub fn groups_after(&self, after: &str) -> impl Iterator<Item = KvTableGroupChange> {
-        let later = self.range_after(after);
-        later.map(|(name, group)| KvTableGroupChange::replacing(name, &group.values))
-    }
-
-    /// As many of [`ReplicatedKvTable::groups_after`] as fit into `bytes_max`, but at least one if there is any. Also returns whether more follow.
-    pub fn part_after(&self, after: &str, bytes_max: usize) -> (ReplicatedKvTableDelta, bool) {
-        let mut part = Vec::new();
-        let mut bytes = 0;
-        for (name, group) in self.range_after(after) {
-            bytes += name_bytes(name) + group.bytes;
-            if bytes > bytes_max && !part.is_empty() {
-                return (ReplicatedKvTableDelta(part), true);
-            }
-            part.push(KvTableGroupChange::replacing(name, &group.values));
-        }
-        (ReplicatedKvTableDelta(part), false)
-    }
-
-    fn range_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &SizedKvTableGroup)> {
-        self.groups
-            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
-    }
-
     /// Whether an entry may have these changes: there is at least one, each names another group, and the table stays within its limits.
-    pub fn accepts(&self, changes: &ReplicatedKvTableDelta) -> bool {
+    pub fn accepts(&self, changes: &ReplicatedKvTableDelta, level: FeatureLevel) -> bool {
         let mut names = BTreeSet::new();
         let mut groups = self.groups.len();
+        let mut total = self.bytes;
         for change in &changes.0 {
             let before = self.groups.get(&change.name);
             let bytes = change.bytes_after(before);
             let is_named = !change.name.is_empty() && names.insert(&change.name);
-            if !is_named || name_bytes(&change.name) + bytes > CHANGES_BYTES_MAX {
+            let fits =
+                level >= FeatureLevel::QUEUE_POOL || name_bytes(&change.name) + bytes <= CHANGES_BYTES_MAX;
+            if !is_named || !fits {
                 return false;
             }
             groups = groups + usize::from(bytes > 0) - usize::from(before.is_some());
+            total = total + bytes - before.map_or(0, TableGroup::bytes);
         }
-        !names.is_empty() && groups <= GROUPS_MAX && changes.bytes() <= CHANGES_BYTES_MAX
+        !names.is_empty()
+            && groups <= GROUPS_MAX
+            && total <= TABLE_BYTES_MAX
+            && changes.bytes() <= CHANGES_BYTES_MAX
     }
 
-    /// Applies changes, and returns those that undo them.
-    pub fn apply(&mut self, changes: &ReplicatedKvTableDelta) -> ReplicatedKvTableDelta {
-        let mut undo: Vec<_> = changes.0.iter().map(|change| self.change(change)).collect();
-        undo.reverse();
-        ReplicatedKvTableDelta(undo)
+    /// Applies changes.
+    pub fn apply(&mut self, changes: &ReplicatedKvTableDelta) -> KvTableUndo {
+        KvTableUndo(changes.0.iter().map(|change| self.change(change)).collect())
     }
 
-    fn change(&mut self, change: &KvTableGroupChange) -> KvTableGroupChange {
-        let before = self.groups.remove(&change.name).unwrap_or_default();
-        let bytes = change.bytes_after(Some(&before));
-        self.bytes = self.bytes + bytes - before.bytes;
-        let mut group = before.values;
-        let mut undo = if change.clears {
-            KvTableGroupChange::replacing(&change.name, std::mem::take(&mut group).as_ref())
-        } else {
-            KvTableGroupChange {
-                name: Arc::clone(&change.name),
+    /// Undoes the last changes.
+    pub(crate) fn undo(&mut self, undo: &KvTableUndo) {
+        for step in undo.0.iter().rev() {
+            match step {
+                KvTableGroupUndo::Change(change) => _ = self.change(change),
+                KvTableGroupUndo::Restore(name, group) => _ = self.replace(name, group.clone()),
+            }
+        }
+    }
+
+    fn change(&mut self, change: &KvTableGroupChange) -> KvTableGroupUndo {
+        let name = Arc::clone(&change.name);
+        let mut group = self.replace(&name, TableGroup::new());
+        let cleared = change.clears.then(|| std::mem::take(&mut group));
+        let values = group.change(&change.values);
+        self.replace(&name, group);
+        match cleared {
+            Some(cleared) => KvTableGroupUndo::Restore(name, cleared),
+            None => KvTableGroupUndo::Change(KvTableGroupChange {
+                name,
                 clears: false,
-                values: BTreeMap::new(),
-            }
-        };
-        let values = Arc::make_mut(&mut group);
-        for (key, value) in &change.values {
-            // Copies, because a slice would keep the whole buffer of its entry in memory.
-            let before = match value {
-                Some(value) => values.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
-                None => values.remove(key),
-            };
-            if !change.clears {
-                undo.values.insert(key.clone(), before);
-            }
+                values,
+            }),
         }
-        if !values.is_empty() {
-            let group = SizedKvTableGroup { values: group, bytes };
-            self.groups.insert(Arc::clone(&change.name), group);
-        }
-        undo
     }
 
-    /// Appends the groups after `after` as a snapshot has them, until they take `bytes`. Returns the name of the last, if more follow.
-    ///
-    /// Each group is `length u32`, and the [`ReplicatedKvTableDelta`] that consist of its [`KvTableGroupChange::replacing`].
-    pub(crate) fn encode_after(&self, after: &str, bytes: usize, out: &mut Vec<u8>) -> Option<Arc<str>> {
-        let (ReplicatedKvTableDelta(part), has_more) = self.part_after(after, bytes);
-        let last = part.last().map(|change| Arc::clone(&change.name));
-        for change in part {
-            let group = ReplicatedKvTableDelta(vec![change]);
-            out.put_u32_le(u32::try_from(COUNT_BYTES + group.bytes()).expect("a group is bounded"));
-            group.encode(out);
+    /// Returns the earlier group.
+    fn replace(&mut self, name: &Arc<str>, group: TableGroup) -> TableGroup {
+        let earlier = self.groups.remove(name).unwrap_or_default();
+        self.bytes = self.bytes + group.bytes() - earlier.bytes();
+        if !group.is_empty() {
+            self.groups.insert(Arc::clone(name), group);
         }
-        last.filter(|_| has_more)
-    }
-
-    /// Decodes the next group of a snapshot.
-    pub(crate) fn decode_next(&mut self, from: &mut Bytes) -> Result<(), LogDecodeError> {
-        const INVALID: LogDecodeError = LogDecodeError::Field("group of the table");
-        let length = usize::try_from(get_u32(from)?).unwrap_or(usize::MAX);
-        if length > COUNT_BYTES + CHANGES_BYTES_MAX {
-            return Err(INVALID);
-        }
-        if from.len() < length {
-            return Err(LogDecodeError::Truncated);
-        }
-        let mut encoded = from.split_to(length);
-        let changes = ReplicatedKvTableDelta::decode(&mut encoded).map_err(|_| INVALID)?;
-        let [change] = &changes.0[..] else {
-            return Err(INVALID);
-        };
-        let is_whole =
-            change.clears && !change.values.is_empty() && change.values.values().all(Option::is_some);
-        let is_next = (self.groups.last_key_value()).is_none_or(|(last, _)| *last < change.name);
-        if !(encoded.is_empty() && is_whole && is_next && self.accepts(&changes)) {
-            return Err(INVALID);
-        }
-        self.change(change);
-        Ok(())
+        earlier
     }
 }
 
@@ -197,7 +144,7 @@ fn name_bytes(name: &str) -> usize {
 }
 
 /// The size of a value in a change, or of its removal.
-fn value_bytes(key: &Bytes, value: Option<&Bytes>) -> usize {
+pub fn value_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     LENGTH_BYTES + key.len() + FLAG_BYTES + value.map_or(0, |value| LENGTH_BYTES + value.len())
 }
 
@@ -205,8 +152,8 @@ impl KvTableGroupChange {
     /// The change after which the group has exactly these values.
     pub fn replacing(name: &Arc<str>, group: &TableGroup) -> Self {
         let values = group
-            .iter()
-            .map(|(key, value)| (key.clone(), Some(value.clone())));
+            .entries()
+            .map(|(key, value)| (Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value))));
         Self {
             name: Arc::clone(name),
             clears: true,
@@ -217,17 +164,20 @@ impl KvTableGroupChange {
     /// The size of its encoding.
     pub fn bytes(&self) -> usize {
         let values = self.values.iter();
-        let values = values.map(|(key, value)| value_bytes(key, value.as_ref()));
+        let values = values.map(|(key, value)| value_bytes(key, value.as_deref()));
         name_bytes(&self.name) + values.sum::<usize>()
     }
 
-    /// The size of the group after this change.
-    fn bytes_after(&self, before: Option<&SizedKvTableGroup>) -> usize {
+    /// The size of the group after this change. For a group that exceeds an entry it is an upper bound, which saves the lookups.
+    fn bytes_after(&self, before: Option<&TableGroup>) -> usize {
         let kept = before.filter(|_| !self.clears);
-        let mut bytes = kept.map_or(0, |group| group.bytes);
+        let mut bytes = kept.map_or(0, TableGroup::bytes);
+        if bytes > CHANGES_BYTES_MAX {
+            return bytes + self.bytes();
+        }
         for (key, value) in &self.values {
-            let size = |value: Option<&Bytes>| value.map_or(0, |value| value_bytes(key, Some(value)));
-            bytes = bytes + size(value.as_ref()) - size(kept.and_then(|group| group.values.get(key)));
+            let size = |value: Option<&[u8]>| value.map_or(0, |value| value_bytes(key, Some(value)));
+            bytes = bytes + size(value.as_deref()) - size(kept.and_then(|group| group.get(key)));
         }
         bytes
     }
@@ -357,7 +307,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                table.accepts(&ReplicatedKvTableDelta(changes)),
+                table.accepts(&ReplicatedKvTableDelta(changes), FeatureLevel::STORED_LEASES),
                 is_accepted,
                 "{name}"
             );
@@ -373,8 +323,8 @@ mod tests {
             let undo = table.apply(&second);
             prop_assert!(table.groups().all(|(_, group)| !group.is_empty()));
             let names = table.groups().map(|(name, _)| name_bytes(name)).sum::<usize>();
-            prop_assert_eq!(table.bytes() + names, ReplicatedKvTableDelta(table.groups_after("").collect()).bytes());
-            table.apply(&undo);
+            prop_assert_eq!(table.bytes() + names, ReplicatedKvTableDelta(table.to_changes().collect()).bytes());
+            table.undo(&undo);
             prop_assert_eq!(table, before);
 
             let mut encoded = Vec::new();
