@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Creates a consumer, or changes its settings. It is rejected with `CONSUMER_DIFFERS` if the consumer has another order or filter,
-    /// and with `FEATURE_UNAVAILABLE` if the cluster has not taken its delay or its attempt timeout.
+    /// and with `FEATURE_UNAVAILABLE` if the cluster has not taken its delay, its attempt timeout or its limits.
     pub async fn declare_consumer(
         &self,
         request: v1::DeclareConsumerRequest,
@@ -174,18 +174,19 @@ impl Client {
 
     /// Ends or extends leases, and returns the tokens that are lost. [`Client::consume`] does this for you.
     pub async fn acknowledge(&self, request: v1::AcknowledgeRequest) -> Result<Vec<String>, Error> {
-        self.try_acknowledge(request).await.map_err(|failed| failed.error)
+        let response = self.try_acknowledge(request).await;
+        response.map(|it| it.lost).map_err(|failed| failed.error)
     }
 
     pub(super) async fn try_acknowledge(
         &self,
         request: v1::AcknowledgeRequest,
-    ) -> Result<Vec<String>, ConsumerCallError> {
+    ) -> Result<v1::AcknowledgeResponse, ConsumerCallError> {
         let call = self.consumers_call("acknowledge", RpcMutationTarget::Nothing);
         let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.acknowledge(request).await
         });
-        Ok(answer.await?.lost)
+        answer.await
     }
 
     /// A page of the open queues of a consumer, by their next index.
@@ -442,7 +443,7 @@ async fn explain_old_node(channel: &GrpcConnection, feature: RequiredFeature, st
     status
 }
 
-/// Version 0.3.0 ignores these settings without an error. The response has a longer delay while a shorter one waits for other workers.
+/// Earlier versions ignore these settings without an error. The response has a longer delay while a shorter one waits for other workers.
 fn dropped_setting(
     declared: &v1::ConsumerSettings,
     answer: &v1::DeclareConsumerResponse,
@@ -450,6 +451,15 @@ fn dropped_setting(
     let taken = answer.consumer.as_ref().and_then(|it| it.settings.as_ref());
     if taken.map_or(0, v1::ConsumerSettings::delay_milliseconds) < declared.delay_milliseconds() {
         return Some("delay");
+    }
+    // The value of a limit may differ, because somebody else can change it before the response.
+    if declared.max_leases() != 0 && taken.is_none_or(|it| it.max_leases() == 0) {
+        return Some("max_leases");
+    }
+    let has_rate =
+        |it: &v1::ConsumerSettings| it.max_rate.as_ref().is_some_and(|rate| !rate.starts_with("0/"));
+    if has_rate(declared) && !taken.is_some_and(has_rate) {
+        return Some("max_rate");
     }
     let limit = declared.attempt_timeout_milliseconds();
     let taken_limit = taken.map_or(0, v1::ConsumerSettings::attempt_timeout_milliseconds);

@@ -18,6 +18,8 @@ pub struct Delivery {
     pub operation: LoggedOperation,
     /// 1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader.
     pub attempt: u32,
+    /// The number of times that this operation was postponed. A handler can give up by it, because `max_attempts` does not count them.
+    pub postponements: u32,
 }
 
 impl Delivery {
@@ -27,7 +29,7 @@ impl Delivery {
     }
 }
 
-/// A failed attempt. The operator `?` makes one of any error, and the operation then comes again after the backoff.
+/// A failed attempt, or a postponement. The operator `?` makes one of any error, and the operation then comes again after the backoff.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HandlerError(Outcome);
 
@@ -40,6 +42,11 @@ impl HandlerError {
     /// The operation comes again after this delay, at most 1 hour, instead of the backoff.
     pub fn retry_after(delay: Duration, error: impl Display) -> Self {
         Self(Outcome::nack(error).delay(delay))
+    }
+
+    /// The operation comes again after this delay, at most 24 hours, and no attempt is counted. See [`Outcome::postpone`].
+    pub fn postpone(delay: Duration) -> Self {
+        Self(Outcome::postpone(delay))
     }
 }
 
@@ -71,16 +78,23 @@ where
 {
     let began = Instant::now();
     let mut attempt = lease.attempt;
+    let mut postponements = lease.postponements;
     for operation in std::mem::take(&mut lease.operations) {
         if !lease.progress.may_begin() || began.elapsed() >= LEASE_USE_MAX {
             return Outcome::release();
         }
         let index = operation.index;
-        if let Err(HandlerError(outcome)) = handler(Delivery { operation, attempt }).await {
+        let delivery = Delivery {
+            operation,
+            attempt,
+            postponements,
+        };
+        if let Err(HandlerError(outcome)) = handler(delivery).await {
             return outcome;
         }
         lease.done_through(index);
         attempt = 1;
+        postponements = 0;
         // A handler that never waits would keep the worker from cancelling it.
         tokio::task::coop::consume_budget().await;
     }

@@ -11,8 +11,9 @@ use super::dual_clock::DualClockInstant;
 use super::milliseconds;
 use super::pull_sizing::EXTENSIONS_PER_TIMEOUT;
 
-/// Longer delays are shortened to this, because the cluster would reject the whole request for one of them.
+/// Longer delays and postponements are shortened to these, because the cluster would reject the whole request for one of them.
 const DELAY_MAX: Duration = Duration::from_hours(1);
+const POSTPONEMENT_MAX: Duration = Duration::from_hours(24);
 /// Errors are cut to this length, because the cluster keeps no more.
 const ERROR_BYTES_MAX: usize = 1_024;
 /// A handler is cancelled once this part of the timeout has passed without an extension. The rest is its time to stop, before the cluster
@@ -78,6 +79,8 @@ pub struct Lease {
     pub subject: String,
     /// 1, and one more for each failure since the queue last made progress or was retried.
     pub attempt: u32,
+    /// The number of postponements since then.
+    pub postponements: u32,
     /// In the order of the log.
     pub operations: Vec<LoggedOperation>,
     pub(super) progress: Arc<SharedConsumerLeaseState>,
@@ -118,6 +121,20 @@ impl Outcome {
     /// A failed attempt: the first operation that is not done comes again after the backoff. `raftctl consumer queues` shows the error.
     pub fn nack(error: impl Display) -> Self {
         Self::new(LeaseAction::Nack, format!("{error:#}"))
+    }
+
+    /// The queue waits for this time, and no attempt is counted. More than 24 hours means 24 hours.
+    ///
+    /// Below feature level 6, it is a failed attempt with a delay of at most 1 hour, and the worker warns once.
+    pub fn postpone(delay: Duration) -> Self {
+        Self::postpone_because(delay, "")
+    }
+
+    /// Like [`Outcome::postpone`]. `raftctl consumer queues` shows the cause.
+    pub fn postpone_because(delay: Duration, cause: impl Display) -> Self {
+        let mut outcome = Self::nack(cause).delay(delay);
+        outcome.0.postpone_milliseconds = Some(milliseconds(delay.min(POSTPONEMENT_MAX)));
+        outcome
     }
 
     /// The queue waits for `raftctl consumer retry` or `drop`.

@@ -31,8 +31,8 @@ mod worker;
 pub use handler::{Delivery, HandlerError};
 pub use lease::{Lease, Outcome, operation_id};
 pub use raftlog_proto::v1::{
-    AcknowledgeRequest, Acknowledgement, Consumer, ConsumerCauses, ConsumerFilter, ConsumerOrder,
-    ConsumerSettings, ConsumerStall, ConsumerStart, ConsumerStatus, DeclareConsumerRequest,
+    AcknowledgeRequest, Acknowledgement, Consumer, ConsumerCauses, ConsumerFilter, ConsumerLimit,
+    ConsumerOrder, ConsumerSettings, ConsumerStall, ConsumerStart, ConsumerStatus, DeclareConsumerRequest,
     DeclareConsumerResponse, LeaseAction, ListQueuesRequest, ListQueuesResponse, PullRequest, PullResponse,
     Queue, QueueState, RetryQueuesRequest, SubjectProgress, SubjectState,
 };

@@ -98,7 +98,7 @@ impl Client {
             ConsumerHandlerPool::new(name, ConsumerLeaseBatchSizer::new(unit, worker.lease_operations));
         let mut pull: InFlightCall<TimedPullResponse> = None;
         let mut closing: InFlightCall<TimedPullResponse> = None;
-        let mut acknowledge: InFlightCall<Vec<String>> = None;
+        let mut acknowledge: InFlightCall<v1::AcknowledgeResponse> = None;
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // When the worker began to stop, because `stop` was ready or the cluster rejected a call.
@@ -171,7 +171,7 @@ impl Client {
                 answer = response_of(&mut acknowledge) => {
                     active = Instant::now();
                     match answer {
-                        Ok(lost) => slots.on_ack_response(lost),
+                        Ok(response) => slots.on_ack_response(response),
                         Err(error) => failure = failure.or(Some(error)),
                     }
                 }
@@ -278,6 +278,7 @@ mod tests {
         let response = v1::PullResponse {
             leases: vec![lease],
             lease_timeout_milliseconds: 3_600_000,
+            limited: false,
         };
         let sent = DualClockInstant::now();
         let mut slots = ConsumerHandlerPool::new(
@@ -289,7 +290,10 @@ mod tests {
         slots.start(1, &handler);
         slots.collect().await;
         assert_eq!(slots.take_acks(sent).len(), 1);
-        slots.on_ack_response(vec!["t".to_owned()]);
+        slots.on_ack_response(v1::AcknowledgeResponse {
+            lost: vec!["t".to_owned()],
+            postponed: false,
+        });
         assert_eq!(
             messages.try_iter().collect::<Vec<_>>(),
             [
@@ -297,6 +301,32 @@ mod tests {
                 r#"a lease of consumer a is lost at "b\nc", so its operations may come again"#,
             ]
         );
+    }
+
+    #[tokio::test]
+    async fn a_postponement_is_logged_only_once_and_only_if_it_counts_as_a_failure() {
+        let (sender, messages) = mpsc::channel();
+        let _guard = tracing::subscriber::set_default(LogCaptureSubscriber(sender));
+        let sizer = ConsumerLeaseBatchSizer::new(HandlerGranularity::Operation, None);
+        let mut slots = ConsumerHandlerPool::new("a", sizer);
+        let handler = Arc::new(|_: Lease| std::future::ready(Outcome::postpone(Duration::MAX)));
+        for (postponed, warnings) in [(true, 0), (false, 1), (false, 0)] {
+            let response = v1::PullResponse {
+                leases: vec![v1::Lease::default()],
+                lease_timeout_milliseconds: 3_600_000,
+                limited: false,
+            };
+            let sent = DualClockInstant::now();
+            slots.admit(TimedPullResponse { response, sent });
+            slots.start(1, &handler);
+            slots.collect().await;
+            assert_eq!(slots.take_acks(sent).len(), 1);
+            slots.on_ack_response(v1::AcknowledgeResponse {
+                lost: Vec::new(),
+                postponed,
+            });
+            assert_eq!(messages.try_iter().count(), warnings);
+        }
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use raftlog_proto::v1::{Acknowledgement, LeaseAction};
+use raftlog_proto::v1::{AcknowledgeResponse, Acknowledgement, LeaseAction};
 use raftlog_text::one_line;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
@@ -75,6 +75,7 @@ struct WorkerWarningLog {
     consumer: String,
     lost_leases: WarningRateLimiter,
     failed_handlers: WarningRateLimiter,
+    has_warned_of_postponing: bool,
 }
 
 impl WorkerWarningLog {
@@ -84,6 +85,17 @@ impl WorkerWarningLog {
             tracing::warn!(
                 consumer,
                 "a lease of consumer {consumer} is lost at {subject:?}, so its operations may come again{omitted}"
+            );
+        }
+    }
+
+    fn cannot_postpone(&mut self) {
+        if !std::mem::replace(&mut self.has_warned_of_postponing, true) {
+            let consumer = &self.consumer;
+            tracing::warn!(
+                consumer,
+                "the cluster cannot postpone yet, so consumer {consumer} counts a failed attempt and waits at most an hour: upgrade all members \
+                 and archivers, and see `raftctl feature-level`"
             );
         }
     }
@@ -115,6 +127,8 @@ pub(super) struct ConsumerHandlerPool {
     /// The leases that have had a handler, among those of `ended`, and among those that the request in flight ends.
     handled: Vec<WorkerHeldLease>,
     reported: Vec<WorkerHeldLease>,
+    /// The request in flight has a postponement.
+    is_postponing: bool,
     is_stopping: bool,
     log: WorkerWarningLog,
 }
@@ -130,6 +144,7 @@ impl ConsumerHandlerPool {
             ended: Vec::new(),
             handled: Vec::new(),
             reported: Vec::new(),
+            is_postponing: false,
             is_stopping: false,
             log: WorkerWarningLog {
                 consumer: consumer.to_owned(),
@@ -181,6 +196,7 @@ impl ConsumerHandlerPool {
             let lease = Lease {
                 subject,
                 attempt: leased.attempt,
+                postponements: leased.postponements,
                 operations: leased.operations,
                 progress,
             };
@@ -237,7 +253,9 @@ impl ConsumerHandlerPool {
             match ack.action() {
                 LeaseAction::Ack => self.measure(&held, u64::MAX),
                 LeaseAction::Release => self.measure(&held, ack.done_through),
-                _ if logs_failure => self.log.failed(&held.subject, &ack.error),
+                _ if logs_failure && ack.postpone_milliseconds.is_none() => {
+                    self.log.failed(&held.subject, &ack.error);
+                }
                 _ => {}
             }
             self.ended.push(ack);
@@ -257,6 +275,7 @@ impl ConsumerHandlerPool {
     /// The entries for the next request. If there are any, and the request succeeds, call [`ConsumerHandlerPool::on_ack_response`].
     pub(super) fn take_acks(&mut self, now: DualClockInstant) -> Vec<Acknowledgement> {
         let mut acks = std::mem::take(&mut self.ended);
+        self.is_postponing = acks.iter().any(|ack| ack.postpone_milliseconds.is_some());
         self.reported = std::mem::take(&mut self.handled);
         for held in all(&mut self.running, &mut self.waiting) {
             let is_due = match held.validity {
@@ -277,8 +296,11 @@ impl ConsumerHandlerPool {
 
     /// Takes the tokens that the response reports as `lost`. Of the leases that the request has extended, the lost ones are cancelled. The
     /// timeout of the others counts from when the request was made, because the cluster cannot have extended them earlier.
-    pub(super) fn on_ack_response(&mut self, lost: Vec<String>) {
-        let lost: HashSet<String> = lost.into_iter().collect();
+    pub(super) fn on_ack_response(&mut self, response: AcknowledgeResponse) {
+        if self.is_postponing && !response.postponed {
+            self.log.cannot_postpone();
+        }
+        let lost: HashSet<String> = response.lost.into_iter().collect();
         for held in all(&mut self.running, &mut self.waiting).chain(&mut self.reported) {
             if let Some(sent) = held.extension_sent.take() {
                 held.progress.renew(sent);

@@ -176,6 +176,20 @@ impl Worker {
         self
     }
 
+    /// Limits the leases that run at a time, in all workers together; 0 removes the limit. A cluster below feature level 6 rejects a limit
+    /// with `FEATURE_UNAVAILABLE`.
+    pub fn max_leases(mut self, leases: u32) -> Self {
+        self.settings().max_leases = Some(leases);
+        self
+    }
+
+    /// Limits the operations that all workers together get, retries included: `"100/s"`, `"30/m"` or `"1000/h"`. `"0/s"` removes the
+    /// limit. A cluster below feature level 6 rejects a limit with `FEATURE_UNAVAILABLE`.
+    pub fn max_rate(mut self, rate: impl Into<String>) -> Self {
+        self.settings().max_rate = Some(rate.into());
+        self
+    }
+
     /// The number of queues that this worker handles at a time: a number, or a [`Concurrency`] that can be changed later. Default: 16.
     pub fn concurrency(mut self, limit: impl Into<Concurrency>) -> Self {
         self.concurrency = limit.into();
