@@ -24,7 +24,7 @@ pub enum Error {
     #[error("{message}")]
     Refused {
         /// The reason in `google.rpc.ErrorInfo`: one of [`raftlog_proto::reason::NOTHING_APPENDED`], or a reason of membership
-        /// changes or consumers.
+        /// changes or consumers. From a read or a watch, `OUT_OF_RANGE` means that operations have [expired](crate::Watch::expired).
         reason: String,
         /// The error message.
         message: String,

@@ -109,7 +109,7 @@ pub use raftlog_proto::v1::{ListedSubject, LoggedOperation};
 pub use raftlog_trace as trace;
 pub use results::{ResultComparison, ResultDifference};
 pub use retry::Backoff;
-pub use selection::{History, Selection};
+pub use selection::{ExpiredRange, History, Selection};
 pub use sequences::SEQUENCES_MAX;
 pub use session::Session;
 pub use stream::{OperationReceiver, OperationSender};

@@ -1,6 +1,7 @@
 //! Reads committed operations from the replicators, and reconnects as necessary.
 
 use std::{
+    collections::BTreeMap,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -9,7 +10,7 @@ use std::{
 use raftlog_net::dns::DnsCache;
 use raftlog_proto::{
     MESSAGE_BYTES_MAX,
-    error::first_index_of,
+    error::{expired_through_of, first_index_of},
     reason,
     v1::{
         GetLogStatusRequest, GetLogStatusResponse, GetResultHashesRequest, GetResultHashesResponse,
@@ -32,7 +33,7 @@ use crate::{
     resume_token,
     retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
     security::{CallCredentials, CredentialProvider},
-    selection::{History, ReadResultLimit, Selection},
+    selection::{ExpiredRange, History, ReadResultLimit, Selection},
     subjects::{SubjectPage, SubjectQuery},
     targets::EndpointSelector,
     traced,
@@ -49,6 +50,9 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// With a short timeout, this part of it takes the place of [`IDLE_MIN`], so that a watch can count as idle before it times out.
 const IDLE_TIMEOUT_DIVISOR: u32 = 2;
+
+/// The highest feature level whose watches an archiver can follow through this reader.
+const ARCHIVER_FEATURE_LEVEL: u32 = 6;
 
 /// Reads committed operations. It uses any reachable replicator, and continues at the next after a failure.
 ///
@@ -73,7 +77,8 @@ struct SharedLogReaderState {
 /// Committed operations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
-    /// The operations in order. Without a filter there are no gaps, also between batches of the same [`Watch`].
+    /// The operations in order. Without a filter there are no gaps after [`Watch::expired_through`], also between batches of the same
+    /// [`Watch`].
     ///
     /// In a watch, each has a `resume_token` that continues exactly after it, also if the replicator is of version 0.2.0.
     pub operations: Vec<LoggedOperation>,
@@ -134,7 +139,8 @@ impl OperationLog {
         }
     }
 
-    /// Lets the watches of this reader take the few slots that replicators reserve for archivers.
+    /// Lets the watches of this reader take the few slots that replicators reserve for archivers. They get holes in place of expired
+    /// operations.
     #[doc(hidden)]
     #[must_use]
     pub fn for_archiver(self) -> Self {
@@ -195,6 +201,9 @@ impl OperationLog {
 
     /// Reads the selected operations like [`OperationLog::read`]. It fails with [`Error::NoLongerHeld`] instead of returning a part of a
     /// subject's history. [`Watch::collect`] returns all of them, with the index for a condition.
+    ///
+    /// A read with a filter that starts at the beginning, or has [`Selection::last`], leaves out expired operations: see
+    /// [`History::expired_through`]. Other reads [fail](Watch::expired) at them.
     pub fn read_selected(&self, selection: Selection) -> Watch {
         let mode = match selection.resume_token {
             Some(_) => LogReadMode::Watch { until_current: true },
@@ -330,6 +339,7 @@ impl OperationLog {
             failing_since,
             holders: ReplicaWithHistorySearch::default(),
             explained: None,
+            expired: None,
             ended: false,
         }
     }
@@ -495,6 +505,7 @@ pub struct Watch {
     /// The latest replicator that explained a failure since the last progress, with its explanation. It says more than a timeout.
     explained: Option<(Endpoint, String)>,
     holders: ReplicaWithHistorySearch,
+    expired: Option<ExpiredRange>,
     ended: bool,
 }
 
@@ -512,6 +523,9 @@ struct ActiveReadStream {
     has_limit: bool,
     /// If the request has a time, the index that the replicator has found for it; 0 before its first message.
     since_index: Option<u64>,
+    /// These two are from the latest message.
+    expired_through: Option<u64>,
+    cutoffs: BTreeMap<String, u64>,
 }
 
 #[derive(Debug)]
@@ -529,6 +543,8 @@ impl ActiveReadStream {
             LogResponseStream::Watch(stream) => stream.message().await?.map(|mut message: WatchResponse| {
                 resume_token::complete(&mut message);
                 self.since_index = self.since_index.and(Some(message.since_index));
+                self.expired_through = Some(message.expired_through);
+                self.cutoffs = message.cutoffs.into_iter().collect();
                 let batch = Batch {
                     operations: message.operations,
                     commit_index: message.commit_index,
@@ -536,11 +552,13 @@ impl ActiveReadStream {
                 };
                 (batch, message.searched_through)
             }),
-            LogResponseStream::Read(stream) => stream.message().await?.map(|message: ReadResponse| {
-                self.since_index = self.since_index.and(Some(message.since_index));
-                read_message_of(message)
-            }),
-            LogResponseStream::Loaded(response) => response.take().map(read_message_of),
+            LogResponseStream::Read(stream) => stream
+                .message()
+                .await?
+                .map(|message| self.read_message_of(message)),
+            LogResponseStream::Loaded(response) => {
+                response.take().map(|message| self.read_message_of(message))
+            }
         };
         if self.since_index == Some(0) {
             return Err(Status::unimplemented(
@@ -554,6 +572,17 @@ impl ActiveReadStream {
         }
         Ok(message)
     }
+
+    fn read_message_of(&mut self, response: ReadResponse) -> LogStreamMessage {
+        self.since_index = self.since_index.and(Some(response.since_index));
+        self.expired_through = Some(response.expired_through);
+        let batch = Batch {
+            operations: response.operations,
+            commit_index: response.commit_index,
+            resume_token: None,
+        };
+        (batch, response.searched_through)
+    }
 }
 
 /// The treatment of batches without operations, which only report that a filter has passed over operations.
@@ -564,15 +593,6 @@ enum EmptyBatchPolicy {
 }
 
 type LogStreamMessage = (Batch, Option<u64>);
-
-fn read_message_of(response: ReadResponse) -> LogStreamMessage {
-    let batch = Batch {
-        operations: response.operations,
-        commit_index: response.commit_index,
-        resume_token: None,
-    };
-    (batch, response.searched_through)
-}
 
 impl Watch {
     /// Index of the next operation. `None` after [`OperationLog::resume`], until the first batch arrives. With [`Selection::since`], it is
@@ -592,6 +612,25 @@ impl Watch {
         self.searched_through
     }
 
+    /// If not 0, operations up to this index may be missing, because they have expired. It is known with the first response, and rises
+    /// later only with [`Selection::skip_expired`].
+    pub fn expired_through(&self) -> u64 {
+        self.selection.expired_through.unwrap_or_default()
+    }
+
+    /// The expired operations at which the watch has failed, with [`Error::Refused`] and the reason `OUT_OF_RANGE`.
+    /// [`Selection::skip_expired`] passes over them.
+    pub fn expired(&self) -> Option<ExpiredRange> {
+        self.expired
+    }
+
+    /// For archivers: the prefixes and cutoffs that cover the holes of the last batch.
+    #[doc(hidden)]
+    pub fn cutoffs(&self) -> impl Iterator<Item = (&str, u64)> {
+        let cutoffs = self.source.iter().flat_map(|source| &source.cutoffs);
+        cutoffs.map(|(prefix, index)| (prefix.as_str(), *index))
+    }
+
     /// Reads all remaining operations into memory. A watch without `until_current` never returns them.
     pub async fn collect(mut self) -> Result<History, Error> {
         let mut operations = Vec::new();
@@ -601,6 +640,7 @@ impl Watch {
         Ok(History {
             operations,
             searched_through: self.searched_through.unwrap_or_default(),
+            expired_through: self.expired_through(),
         })
     }
 
@@ -717,7 +757,7 @@ impl Watch {
     ) -> Result<Option<LogStreamMessage>, Status> {
         while !self.is_finite() {
             let message = source.message().await?;
-            self.began_at(source.since_index);
+            self.update_selection(source);
             match message {
                 Some((batch, searched))
                     if batch.operations.is_empty()
@@ -731,13 +771,14 @@ impl Watch {
             }
         }
         let message = tokio::time::timeout(self.shared.options.timeout, source.message()).await;
-        self.began_at(source.since_index);
+        self.update_selection(source);
         message.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
     }
 
-    /// Replaces the time of the selection by the index that a replicator has found for it.
-    fn began_at(&mut self, since_index: Option<u64>) {
-        if let Some(index @ 1..) = since_index
+    /// Replaces the time of the selection by the index that a replicator has found for it, and keeps what had expired, for the next stream.
+    fn update_selection(&mut self, source: &ActiveReadStream) {
+        self.selection.expired_through = self.selection.expired_through.max(source.expired_through);
+        if let Some(index @ 1..) = source.since_index
             && std::mem::take(&mut self.selection.since_micros) > 0
         {
             self.continue_at(index);
@@ -843,6 +884,8 @@ impl Watch {
                     is_unconfirmed: self.selection.is_selective(),
                     has_limit: matches!(self.selection.count, ReadResultLimit::First(_)),
                     since_index: (self.selection.since_micros > 0).then_some(0),
+                    expired_through: None,
+                    cutoffs: BTreeMap::new(),
                 });
                 Ok(())
             }
@@ -890,6 +933,8 @@ impl Watch {
             limit,
             last,
             since_micros: selection.since_micros,
+            skip_expired: selection.skip_expired,
+            expired_through: selection.expired_through,
         }
     }
 
@@ -919,6 +964,10 @@ impl Watch {
                         subjects: subjects.clone(),
                         subject_prefixes: prefixes.clone(),
                         since_micros: *since_micros,
+                        skip_expired: self.selection.skip_expired,
+                        expired_through: self.selection.expired_through,
+                        with_holes: self.is_archiver && !self.selection.has_filter(),
+                        feature_level_max: ARCHIVER_FEATURE_LEVEL,
                     };
                     LogResponseStream::Watch(client.watch(request).await?.into_inner())
                 }
@@ -940,7 +989,7 @@ impl Watch {
         let next = if self.selection.is_selective() {
             next_after_gaps(expected, batch)
         } else {
-            next_after(expected, batch)
+            next_after(expected, self.expired_through(), batch)
         };
         let next = next.map_err(|actual| {
             let replicator = self
@@ -993,6 +1042,14 @@ impl Watch {
         status: &Status,
         failure: CallAttemptFailure,
     ) -> Result<(), Error> {
+        // The member has not failed, and no other has these operations.
+        if let Some(expired_through) = expired_through_of(status) {
+            self.expired = Some(ExpiredRange { expired_through });
+            return Err(Error::Refused {
+                reason: reason::OUT_OF_RANGE.to_owned(),
+                message: format!("cannot read from {target}: {}", describe(status)),
+            });
+        }
         self.shared.channels.forget(target);
         self.shared.targets().failed(target);
         self.shared.load_target.mark_busy(target, Instant::now());
@@ -1056,11 +1113,15 @@ impl Watch {
     }
 }
 
-/// The index after a batch that starts at `expected` and has no gaps. The error is the first unexpected index.
-fn next_after(expected: u64, batch: &Batch) -> Result<u64, u64> {
+/// The index after a batch that starts at `expected` and has no gaps after `expired_through`. The error is the first unexpected index.
+fn next_after(expected: u64, expired_through: u64, batch: &Batch) -> Result<u64, u64> {
     batch.operations.iter().try_fold(expected, |next, operation| {
-        if operation.index == next {
-            next.checked_add(1).ok_or(next)
+        // A hole has the index of its last operation, and may begin before `next`.
+        let previous = operation
+            .index
+            .saturating_sub(operation.expired_operations.max(1));
+        if operation.index >= next && (previous < next || previous <= expired_through) {
+            operation.index.checked_add(1).ok_or(operation.index)
         } else {
             Err(operation.index)
         }
@@ -1078,6 +1139,30 @@ fn next_after_gaps(lowest: u64, batch: &Batch) -> Result<u64, u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_expired_operations_may_be_missing() {
+        for (expired_through, index, expired_operations, next) in [
+            (8, 9, 0, Ok(10)),
+            (7, 9, 0, Err(9)),
+            (8, 4, 0, Err(4)),
+            (0, 9, 5, Ok(10)),
+            (0, 9, 7, Ok(10)),
+            (0, 9, 4, Err(9)),
+        ] {
+            let operation = LoggedOperation {
+                index,
+                expired_operations,
+                ..LoggedOperation::default()
+            };
+            let batch = Batch {
+                operations: vec![operation],
+                commit_index: 0,
+                resume_token: None,
+            };
+            assert_eq!(next_after(5, expired_through, &batch), next, "{batch:?}");
+        }
+    }
 
     #[test]
     fn gap_in_a_batch_is_detected() {
@@ -1101,6 +1186,7 @@ mod tests {
             assert_eq!(
                 next_after(
                     expected,
+                    0,
                     &Batch {
                         operations,
                         commit_index: 0,

@@ -20,6 +20,9 @@ pub struct Selection {
     pub(crate) to_index: u64,
     pub(crate) count: ReadResultLimit,
     pub(crate) allow_stale: bool,
+    pub(crate) skip_expired: bool,
+    /// `None` until the caller or a response has given it.
+    pub(crate) expired_through: Option<u64>,
 }
 
 /// The number of matching operations that are selected.
@@ -97,6 +100,19 @@ impl Selection {
         self
     }
 
+    /// Passes over expired operations instead of [failing](crate::Watch::expired), also over those that expire meanwhile.
+    pub fn skip_expired(mut self, skip_expired: bool) -> Self {
+        self.skip_expired = skip_expired;
+        self
+    }
+
+    /// For the next page, or with a stored resume token: passes over only the operations that had expired for the earlier call. The
+    /// argument is its [`History::expired_through`] or [`Watch::expired_through`](crate::Watch::expired_through).
+    pub fn expired_through(mut self, index: u64) -> Self {
+        self.expired_through = Some(index);
+        self
+    }
+
     pub(crate) fn has_filter(&self) -> bool {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
@@ -143,4 +159,14 @@ pub struct History {
     pub operations: Vec<LoggedOperation>,
     /// The index through which the log was read: the argument for [`Append::unchanged_since`](crate::Append::unchanged_since).
     pub searched_through: u64,
+    /// If not 0, operations up to this index may be missing, because they have expired.
+    pub expired_through: u64,
+}
+
+/// The expired operations at which a read or a watch has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExpiredRange {
+    /// The last of them. Earlier operations of other subjects may be kept, so a read from the next index on could miss those.
+    pub expired_through: u64,
 }

@@ -319,6 +319,7 @@ fn message(indexes: &[u64], searched_through: Option<u64>) -> ReadResponse {
         ..LoggedOperation::default()
     });
     ReadResponse {
+        expired_through: 0,
         operations: operations.collect(),
         commit_index: 90,
         searched_through,
