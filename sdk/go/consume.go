@@ -18,17 +18,24 @@ const (
 	countMax = 1024
 	// The cluster refuses a whole request for one longer delay, and keeps no more of an error.
 	nackDelayMax      = time.Hour
+	postponementMax   = 24 * time.Hour
 	nackErrorBytesMax = 1024
 )
 
 // ErrLeaseLost is the [context.Cause] of a handler whose operation may have gone to another worker.
 var ErrLeaseLost = errors.New("the lease is lost")
 
+// ErrPostponed is wrapped by the errors of [Postpone], so that middleware can tell them from failures.
+var ErrPostponed = errors.New("the operation is postponed")
+
 // A Delivery is an operation for a [Handler].
 type Delivery struct {
 	Operation
 	// Attempt is 1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader.
 	Attempt int
+	// Postponements is the number of times that this operation was postponed. A handler can give up by it, because
+	// [ConsumerSettings.MaxAttempts] does not count them.
+	Postponements int
 }
 
 // ID is the key for deduplication. It is the same in every attempt, and after a restore.
@@ -41,7 +48,7 @@ func (d Delivery) ID() string {
 }
 
 // A Handler acknowledges an operation by returning nil. After an error or a panic, the operation comes again after the backoff, and
-// `raftctl consumer queues` shows the text. See also [Park] and [RetryAfter].
+// `raftctl consumer queues` shows the text. See also [Park], [RetryAfter] and [Postpone].
 //
 // The context ends when the lease is lost, or when the worker has stopped and the time of [WithDrain] has passed. An error then counts
 // no attempt.
@@ -50,7 +57,8 @@ type Handler func(ctx context.Context, delivery Delivery) error
 type handlerError struct {
 	cause  error
 	action raftlogv1.LeaseAction
-	delay  *uint64
+	// These are in milliseconds.
+	delay, postponement *uint64
 }
 
 func (e *handlerError) Error() string { return fmt.Sprint(e.cause) }
@@ -64,8 +72,23 @@ func Park(err error) error {
 
 // RetryAfter lets the operation of a [Handler] come again after this delay, at most an hour, instead of the backoff.
 func RetryAfter(delay time.Duration, err error) error {
-	milliseconds := proto.Uint64(uint64(min(max(delay, 0), nackDelayMax).Milliseconds()))
-	return &handlerError{cause: err, action: raftlogv1.LeaseAction_LEASE_ACTION_NACK, delay: milliseconds}
+	return &handlerError{cause: err, action: raftlogv1.LeaseAction_LEASE_ACTION_NACK, delay: millisecondsUpTo(nackDelayMax, delay)}
+}
+
+// Postpone lets the operation of a [Handler] come again after this delay, at most 24 hours, and counts no attempt.
+//
+// Below feature level 6, it acts like [RetryAfter], and the worker warns once.
+func Postpone(delay time.Duration) error {
+	return &handlerError{
+		cause:        ErrPostponed,
+		action:       raftlogv1.LeaseAction_LEASE_ACTION_NACK,
+		delay:        millisecondsUpTo(nackDelayMax, delay),
+		postponement: millisecondsUpTo(postponementMax, delay),
+	}
+}
+
+func millisecondsUpTo(limit, delay time.Duration) *uint64 {
+	return proto.Uint64(uint64(min(max(delay, 0), limit).Milliseconds()))
 }
 
 // A ConsumeOption changes one call of [Client.Consume].

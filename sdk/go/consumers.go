@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -72,6 +73,11 @@ type ConsumerSettings struct {
 	// Delay holds each operation back until its time plus this delay, of at most 400 days. By default there is none, and -1 removes one.
 	// A shorter delay than the consumer has needs Update. A cluster below feature level 5 refuses a delay with [ReasonFeatureUnavailable].
 	Delay time.Duration
+	// MaxLeases limits the leases that run at a time, in all workers together. By default there is no limit, and -1 removes one.
+	MaxLeases int32
+	// MaxRate limits the operations that all workers together get, retries included: "100/s", "30/m" or "1000/h". By default there is no
+	// limit, and "0/s" removes one. A cluster below feature level 6 rejects both limits with [ReasonFeatureUnavailable].
+	MaxRate string
 }
 
 func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerRequest {
@@ -106,6 +112,12 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 		// Rounding down would let operations come early.
 		*settings.DelayMilliseconds++
 	}
+	if s.MaxLeases != 0 {
+		settings.MaxLeases = proto.Uint32(uint32(max(s.MaxLeases, 0)))
+	}
+	if s.MaxRate != "" {
+		settings.MaxRate = &s.MaxRate
+	}
 	if s.Owner != "" {
 		settings.Owner = &s.Owner
 	}
@@ -132,7 +144,7 @@ func (c *Client) declare(ctx context.Context, request *raftlogv1.DeclareConsumer
 	return response.GetConsumer(), nil
 }
 
-// droppedSetting names a setting that version 0.3.0 has dropped without a word. A longer delay stays while a shorter one waits for other
+// droppedSetting names a setting that an earlier version has dropped without a word. A longer delay stays while a shorter one waits for other
 // workers.
 func droppedSetting(declared, taken *raftlogv1.ConsumerSettings) string {
 	if taken.GetDelayMilliseconds() < declared.GetDelayMilliseconds() {
@@ -141,7 +153,18 @@ func droppedSetting(declared, taken *raftlogv1.ConsumerSettings) string {
 	if limit := declared.GetAttemptTimeoutMilliseconds(); limit != 0 && limit != taken.GetAttemptTimeoutMilliseconds() {
 		return "AttemptTimeout"
 	}
+	// The value of a limit may differ, because somebody else can change it before the response.
+	if declared.GetMaxLeases() != 0 && taken.GetMaxLeases() == 0 {
+		return "MaxLeases"
+	}
+	if hasRate(declared) && !hasRate(taken) {
+		return "MaxRate"
+	}
 	return ""
+}
+
+func hasRate(settings *raftlogv1.ConsumerSettings) bool {
+	return settings.GetMaxRate() != "" && !strings.HasPrefix(settings.GetMaxRate(), "0/")
 }
 
 // GetConsumer returns the settings and the status of a consumer, or fails with [ReasonNoSuchConsumer].
@@ -179,7 +202,7 @@ func (c *Client) DeleteConsumer(ctx context.Context, name string) error {
 	return c.callConsumers(ctx, "delete the consumer", raftlogv1.Consumers_DeleteConsumer_FullMethodName, request, &raftlogv1.DeleteConsumerResponse{})
 }
 
-// ListQueues returns the open queues of a consumer, at most 10,000, by their next index.
+// ListQueues returns all open queues of a consumer, by their next index.
 func (c *Client) ListQueues(ctx context.Context, name string) ([]*raftlogv1.Queue, error) {
 	return c.listQueues(ctx, &raftlogv1.ListQueuesRequest{Name: name})
 }

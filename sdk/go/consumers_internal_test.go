@@ -67,6 +67,9 @@ func TestOnlyQuickLeasesArePulledAhead(t *testing.T) {
 		equal(t, p.ahead, ahead)
 		p.answered(0)
 		equal(t, p.ahead, 0)
+		p.isLimited = true
+		p.answered(1000)
+		equal(t, p.ahead, 0)
 	}
 }
 

@@ -62,6 +62,7 @@ func (l *lease) ageMax() time.Duration {
 func (w *worker) handle(l *lease) {
 	began := time.Now()
 	attempt := int(l.leased.GetAttempt())
+	postponements := int(l.leased.GetPostponements())
 	// This stays if the handler ends its goroutine.
 	l.ack.Action = raftlogv1.LeaseAction_LEASE_ACTION_NACK
 	defer func() {
@@ -84,13 +85,14 @@ func (w *worker) handle(l *lease) {
 			return
 		}
 		ctx := w.client.traceContextOf(l.ctx, logged.GetHeaders())
-		if err := w.handler(ctx, Delivery{operationOf(logged), attempt}); err != nil {
+		if err := w.handler(ctx, Delivery{operationOf(logged), attempt, postponements}); err != nil {
 			w.handleError(l, logged, err)
 			return
 		}
 		l.doneThrough.Store(logged.GetIndex())
 		l.use.done++
 		attempt = 1
+		postponements = 0
 	}
 	l.ack.Action = raftlogv1.LeaseAction_LEASE_ACTION_ACK
 }
@@ -101,7 +103,7 @@ func (w *worker) handleError(l *lease, logged *raftlogv1.LoggedOperation, err er
 		l.cancel(nil)
 	}
 	l.fail(err)
-	if l.ack.Action == raftlogv1.LeaseAction_LEASE_ACTION_RELEASE {
+	if l.ack.Action == raftlogv1.LeaseAction_LEASE_ACTION_RELEASE || l.isPostponed() {
 		return
 	}
 	if log := w.logger(&w.failedHandlers); log != nil {
@@ -110,10 +112,18 @@ func (w *worker) handleError(l *lease, logged *raftlogv1.LoggedOperation, err er
 	}
 }
 
+func (l *lease) isPostponed() bool {
+	return l.ack.PostponeMilliseconds != nil
+}
+
 func (l *lease) fail(err error) {
 	if marked := (*handlerError)(nil); errors.As(err, &marked) {
 		l.ack.Action = marked.action
 		l.ack.DelayMilliseconds = marked.delay
+		l.ack.PostponeMilliseconds = marked.postponement
+		if l.isPostponed() {
+			return
+		}
 	} else if l.ctx.Err() != nil {
 		l.ack.Action = raftlogv1.LeaseAction_LEASE_ACTION_RELEASE
 		return

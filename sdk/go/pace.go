@@ -29,6 +29,8 @@ type leaseUse struct {
 type pace struct {
 	// operations is the size of a lease to ask for, and ahead the number of leases beyond the slots.
 	operations, operationsMax, ahead int
+	// isLimited says that the consumer has a limit. A lease that waited here would take the share of another worker.
+	isLimited bool
 	// typical is the time that a lease takes; 0 if unknown.
 	typical time.Duration
 	// The number and the total time of the leases that have ended since the last answer.
@@ -59,7 +61,7 @@ func (p *pace) answered(leases int) {
 	p.leases = 0
 	p.took = 0
 	p.ahead = 0
-	if p.isQuick() {
+	if p.isQuick() && !p.isLimited {
 		p.ahead = min(int(aheadTime/p.typical), leases*aheadGrowth, countMax)
 	}
 }

@@ -46,9 +46,11 @@ type worker struct {
 	nextLook time.Time
 	// These are nil unless the request is in flight.
 	pulling, closing chan answer[pulled]
-	acknowledging    chan answer[[]string]
+	acknowledging    chan answer[*raftlogv1.AcknowledgeResponse]
 	// reporting is the content of acknowledging.
 	reporting report
+
+	hasWarnedOfPostponing bool
 }
 
 type answer[T any] struct {
@@ -111,6 +113,7 @@ func (w *worker) run(ctx context.Context) error {
 		case pulled := <-w.pulling:
 			w.pulling = nil
 			failure = cmp.Or(failure, pulled.err)
+			w.pace.isLimited = pulled.response.response.GetLimited()
 			w.pace.answered(len(pulled.response.response.GetLeases()))
 			w.take(pulled.response)
 			w.startReady()
@@ -145,7 +148,7 @@ func (w *worker) sendRequests(ctx context.Context) {
 	if w.acknowledging == nil {
 		w.reporting = w.takeReport()
 		if acks := w.reporting.acks(); len(acks) > 0 {
-			w.acknowledging = inBackground(func() ([]string, error) { return w.acknowledge(ctx, acks) })
+			w.acknowledging = inBackground(func() (*raftlogv1.AcknowledgeResponse, error) { return w.acknowledge(ctx, acks) })
 		}
 	}
 	free := min(w.concurrency+w.pace.ahead-w.taken(), countMax)
@@ -171,8 +174,8 @@ func (w *worker) mayEnd(waited time.Duration) bool {
 	return waited >= lastAcksWait
 }
 
-// acknowledge repeats a request until the cluster answers or refuses it, and returns the tokens that are lost.
-func (w *worker) acknowledge(ctx context.Context, acks []*raftlogv1.Acknowledgement) ([]string, error) {
+// acknowledge repeats a request until the cluster answers or refuses it.
+func (w *worker) acknowledge(ctx context.Context, acks []*raftlogv1.Acknowledgement) (*raftlogv1.AcknowledgeResponse, error) {
 	request := &raftlogv1.AcknowledgeRequest{Name: w.name, Acks: acks}
 	var response raftlogv1.AcknowledgeResponse
 	err := w.outlastOutages(ctx, func() error {
@@ -182,7 +185,7 @@ func (w *worker) acknowledge(ctx context.Context, acks []*raftlogv1.Acknowledgem
 			return forRunningWorker(w.client.invokeBriefly(ctx, l, raftlogv1.Consumers_Acknowledge_FullMethodName, request, &response))
 		})
 	})
-	return response.GetLost(), err
+	return &response, err
 }
 
 func inBackground[T any](call func() (T, error)) chan answer[T] {

@@ -113,7 +113,8 @@ func pass(subscription, ctx context.Context, delivery raftlog.Delivery, messages
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m.SetContext(ctx)
+	postponing := &postponingState{postponements: delivery.Postponements}
+	m.SetContext(context.WithValue(ctx, postponingKey{}, postponing))
 	select {
 	case messages <- m:
 	case <-ctx.Done():
@@ -131,7 +132,7 @@ func pass(subscription, ctx context.Context, delivery raftlog.Delivery, messages
 	case <-m.Acked():
 		return nil
 	default:
-		return errNacked
+		return postponing.nackError()
 	}
 }
 

@@ -6,8 +6,9 @@ import type { Failure } from "./failure.js";
 import { Warnings } from "./warnings.js";
 
 export const HOUR = 3_600_000;
+export const DAY = 24 * HOUR;
 const SECOND = 1_000;
-const UNITS: Record<string, number> = { ms: 1, s: SECOND, m: 60_000, h: HOUR, d: 24 * HOUR };
+const UNITS: Record<string, number> = { ms: 1, s: SECOND, m: 60_000, h: HOUR, d: DAY };
 /** A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay does not grow. */
 const PROMPT_DELAY = 40;
 const PROMPT_RETRIES_MAX = 60;
@@ -34,12 +35,17 @@ export function duration(milliseconds: number | undefined): string | undefined {
   return milliseconds === undefined ? undefined : `${Math.round(milliseconds)}ms`;
 }
 
+/** The cluster rejects a whole request for one delay that is too long. */
+export function durationUpTo(limit: number, milliseconds: number): string | undefined {
+  return duration(Math.min(Math.max(milliseconds || 0, 0), limit));
+}
+
 /** Rounding down would let operations come early. */
 export function delayDuration(milliseconds: number | undefined): string | undefined {
   return milliseconds === undefined ? undefined : duration(Math.ceil(milliseconds));
 }
 
-/** Version 0.3.0 refuses a path, a parameter or a field that it does not know like any invalid request, with these words. */
+/** An earlier version refuses a path, a parameter or a field that it does not know like any invalid request, with these words. */
 export function isUnknownToNode(error: unknown, words: string): boolean {
   return error instanceof RaftlogError && error.reason === "INVALID_REQUEST" && error.message.includes(words);
 }
@@ -82,14 +88,39 @@ export class WorkerAttempts extends Attempts {
   }
 }
 
-/** The body of a declaration. */
-type WireSettings = Record<string, unknown> & { attempt_timeout?: string; delay?: string };
+export interface Ack {
+  token: string;
+  action: "ack" | "nack" | "postpone" | "park" | "release" | "extend";
+  done_through: number;
+  delay?: string;
+  error?: string;
+}
+
+function withoutPostponement(ack: Ack): Ack {
+  return ack.action === "postpone" ? { ...ack, action: "nack", delay: durationUpTo(HOUR, parseDuration(ack.delay ?? "0s")) } : ack;
+}
+
+/** The settings in a declaration, and in its response. */
+interface WireSettings {
+  lease_timeout?: string;
+  attempt_timeout?: string | null;
+  delay?: string | null;
+  max_leases?: number | null;
+  max_rate?: string | null;
+}
+
+/** A node of an earlier version rejects these fields. Each has its name in this package. */
+const LATER_SETTINGS = [["delay", "delay"], ["max_leases", "maxLeases"], ["max_rate", "maxRate"]] as const;
+
+/** Whether a setting has another value than 0, "0ms" or "0/s". */
+function isInForce(value: string | number | null | undefined): boolean {
+  return !/^0(ms|s|\/.)?$/.test(String(value ?? 0));
+}
 
 /** The durations in the answer to a declaration. 0 stands for none. */
 export interface Durations {
   lease: number;
   attempt: number;
-  delay: number;
 }
 
 export class Consumer {
@@ -97,6 +128,7 @@ export class Consumer {
   readonly heldUntil = new Map<string, number>();
   readonly #headers = { "content-type": "application/json", "raftlog-worker": workerName() };
   readonly #outages: Warnings;
+  #hasWarnedOfPostponing = false;
 
   constructor(
     readonly cluster: Cluster,
@@ -111,19 +143,17 @@ export class Consumer {
     return { ...part, action: `${part.action} consumer ${this.name}`, path, headers: this.#headers };
   }
 
-  /** Fails unless the cluster has taken the delay and the attempt timeout of these settings. */
+  /** Fails unless the cluster has taken the delay, the attempt timeout and the limits of these settings. */
   async declare(settings: WireSettings, signal: AbortSignal | undefined): Promise<Durations> {
-    const delay = parseDuration(settings.delay ?? "0s");
-    const attempt = parseDuration(settings.attempt_timeout ?? "0s");
-    const taken = await this.#put(settings, signal).catch((error: unknown) => {
-      if (!isUnknownToNode(error, "unknown field `delay`")) throw error;
-      if (delay > 0) throw this.#notTaken("delay");
-      return this.#put({ ...settings, delay: undefined }, signal);
-    });
-    // A leader of version 0.3.0 drops these without a word. A longer delay stays while a shorter one waits for other workers.
-    if (taken.delay < delay) throw this.#notTaken("delay");
-    if (attempt > 0 && attempt !== taken.attempt) throw this.#notTaken("attemptTimeout");
-    return taken;
+    const taken = await this.#put(settings, signal);
+    const attempt = parseDuration(taken.attempt_timeout ?? "0s");
+    // A leader of an earlier version ignores these. A longer delay stays while a shorter one waits for other workers.
+    if (parseDuration(taken.delay ?? "0s") < parseDuration(settings.delay ?? "0s")) throw this.#notTaken("delay");
+    if (![0, attempt].includes(parseDuration(settings.attempt_timeout ?? "0s"))) throw this.#notTaken("attemptTimeout");
+    // The value of a limit may differ, because somebody else can change it before the response.
+    if (isInForce(settings.max_leases) && !isInForce(taken.max_leases)) throw this.#notTaken("maxLeases");
+    if (isInForce(settings.max_rate) && !isInForce(taken.max_rate)) throw this.#notTaken("maxRate");
+    return { lease: parseDuration(taken.lease_timeout ?? "0s"), attempt };
   }
 
   #notTaken(setting: string): RaftlogError {
@@ -131,26 +161,43 @@ export class Consumer {
     return new RaftlogError(`cannot declare consumer ${this.name}: ${problem}`, "FEATURE_UNAVAILABLE");
   }
 
-  async #put(settings: WireSettings, signal: AbortSignal | undefined): Promise<Durations> {
+  async #put(settings: WireSettings, signal: AbortSignal | undefined): Promise<WireSettings> {
     const request = this.request({ action: "declare", method: "PUT", path: "", body: JSON.stringify(settings) });
-    type Declared = { lease_timeout: string; attempt_timeout?: string | null; delay?: string | null };
-    const call = (): Promise<Declared> =>
-      this.cluster.call<Declared>(request, { signal }, (answer) => "lease_timeout" in answer, new Attempts(this.cluster, this.heldUntil));
-    // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.
-    const declared = await this.outlastOutages(call, signal, ["", "OUT_OF_RANGE"]);
-    return {
-      lease: parseDuration(declared.lease_timeout),
-      attempt: parseDuration(declared.attempt_timeout ?? "0s"),
-      delay: parseDuration(declared.delay ?? "0s"),
-    };
+    const call = (): Promise<WireSettings> =>
+      this.cluster.call<WireSettings>(request, { signal }, (answer) => "lease_timeout" in answer, new Attempts(this.cluster, this.heldUntil));
+    try {
+      // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.
+      return await this.outlastOutages(call, signal, ["", "OUT_OF_RANGE"]);
+    } catch (error) {
+      const unknown = LATER_SETTINGS.find(([field]) => settings[field] !== undefined && isUnknownToNode(error, `unknown field \`${field}\``));
+      if (!unknown) throw error;
+      const [field, name] = unknown;
+      if (isInForce(settings[field])) throw this.#notTaken(name);
+      return this.#put({ ...settings, [field]: undefined }, signal);
+    }
   }
 
   /** Returns the tokens that are lost. */
-  async acknowledge(acks: readonly object[], signal: AbortSignal): Promise<Set<string>> {
+  async acknowledge(acks: readonly Ack[], signal: AbortSignal): Promise<Set<string>> {
+    const isPostponing = acks.some(({ action }) => action === "postpone");
+    const { lost, postponed } = await this.#postAcks(acks, signal).catch(async (error: unknown) => {
+      // Version 0.4.0 rejects the whole request for an unknown action.
+      if (!isPostponing || !(error instanceof RaftlogError) || error.reason !== "INVALID_REQUEST") throw error;
+      return { ...(await this.#postAcks(acks.map(withoutPostponement), signal)), postponed: false };
+    });
+    if (postponed === false && !this.#hasWarnedOfPostponing) {
+      this.#hasWarnedOfPostponing = true;
+      const effect = `consumer ${this.name} counts a failed attempt and waits at most an hour`;
+      this.cluster.logger.warn(`the cluster cannot postpone yet, so ${effect}: upgrade all members and archivers, and see \`raftctl feature-level\``);
+    }
+    return new Set(lost);
+  }
+
+  #postAcks(acks: readonly Ack[], signal: AbortSignal): Promise<{ lost: string[]; postponed?: boolean }> {
     const request = this.request({ action: "acknowledge to", method: "POST", path: "/ack", body: JSON.stringify({ acks }) });
     const call = (): Promise<{ lost: string[] }> =>
       this.cluster.call(request, { signal }, (answer) => "lost" in answer, new WorkerAttempts(this.cluster, this.heldUntil));
-    return new Set((await this.outlastOutages(call, signal)).lost);
+    return this.outlastOutages(call, signal);
   }
 
   async outlastOutages<Answer>(call: () => Promise<Answer>, signal: AbortSignal | undefined, alsoFinal: string[] = []): Promise<Answer> {

@@ -51,3 +51,18 @@ export class RetryAfterError extends Error {
     super(message, options);
   }
 }
+
+/**
+ * A handler throws this to get its operation again after `delay` milliseconds, at most 24 hours. It counts no attempt.
+ * Below feature level 6, it acts like a `RetryAfterError`, and the worker warns once.
+ */
+export class PostponeError extends Error {
+  override name = "PostponeError";
+
+  constructor(
+    readonly delay: number,
+    message = "",
+  ) {
+    super(message);
+  }
+}

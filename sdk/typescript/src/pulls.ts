@@ -23,6 +23,8 @@ interface WireLease {
   token: string;
   subject: string;
   attempt: number;
+  /** Version 0.4.0 leaves it out. */
+  postponements?: number;
   /** Version 0.3.0 leaves it out. */
   lease_timeout?: string;
   operations: (WireOperation & { id: string })[];

@@ -18,6 +18,15 @@ export interface ConsumerStatus {
   scheduled: number | null;
   /** When the first of them is due. It may be null while operations are pending. */
   nextDueTime: string | null;
+  /** The limits, or null for none. Version 0.4.0 has none of the fields from here on. */
+  maxLeases?: number | null;
+  maxRate?: string | null;
+  /** The limit that holds operations back, so that more workers would not help. */
+  limitedBy?: "max_leases" | "max_rate" | null;
+  /** The figure for autoscalers: the pending operations that workers could begin now. Null until they are counted. */
+  pendingRunnable?: number | null;
+  /** The number of postponed queues. */
+  postponed?: number;
 }
 
 /** With `behind`, the position has not reached the operation. Later versions may add states. */
@@ -37,21 +46,41 @@ export interface SubjectProgress {
   dueTime: string | null;
   /** No member keeps the operations from the index on. */
   outOfRange: boolean;
+  /** Whether the queue waits because it was postponed, and how often its operation was. Version 0.4.0 has none of the fields from here on. */
+  postponed?: boolean;
+  postponements?: number;
+  /** When the wait of a waiting queue ends. */
+  nextAttemptTime?: string | null;
 }
 
 export interface ConsumerOfSubject extends ConsumerStatus {
   queue: SubjectProgress;
 }
 
-type WireProgress = Omit<SubjectProgress, "dueTime" | "outOfRange"> & { due_time?: string | null; out_of_range?: boolean };
-type WireConsumer = Omit<ConsumerStatus, "delay" | "nextDueTime"> & { delay: string | null; next_due_time: string | null; queue?: WireProgress | null };
-
-function toStatus({ name, paused, delay, position, pending, scheduled, next_due_time }: WireConsumer): ConsumerStatus {
-  return { name, paused, delay: parseDuration(delay ?? "0s"), position, pending, scheduled, nextDueTime: next_due_time };
+interface WireProgress extends Pick<SubjectProgress, "state" | "index" | "attempts" | "error" | "worker" | "postponed" | "postponements"> {
+  due_time?: string | null;
+  out_of_range?: boolean;
+  next_attempt_time?: string | null;
 }
 
-function toProgress({ state, index, attempts, error, worker, due_time, out_of_range }: WireProgress): SubjectProgress {
-  return { state, index: index || null, attempts, error, worker, dueTime: due_time ?? null, outOfRange: out_of_range ?? false };
+interface WireConsumer extends Pick<ConsumerStatus, "name" | "paused" | "position" | "pending" | "scheduled" | "postponed"> {
+  delay: string | null;
+  next_due_time: string | null;
+  max_leases?: number | null;
+  max_rate?: string | null;
+  limited_by?: ConsumerStatus["limitedBy"];
+  pending_runnable?: number | null;
+  queue?: WireProgress | null;
+}
+
+function toStatus({ name, paused, delay, position, pending, scheduled, postponed, ...wire }: WireConsumer): ConsumerStatus {
+  const limits = { maxLeases: wire.max_leases, maxRate: wire.max_rate, limitedBy: wire.limited_by, pendingRunnable: wire.pending_runnable };
+  return { name, paused, delay: parseDuration(delay ?? "0s"), position, pending, scheduled, nextDueTime: wire.next_due_time, postponed, ...limits };
+}
+
+function toProgress({ state, index, attempts, error, worker, postponed, postponements, ...wire }: WireProgress): SubjectProgress {
+  const times = { dueTime: wire.due_time ?? null, nextAttemptTime: wire.next_attempt_time };
+  return { state, index: index || null, attempts, error, worker, outOfRange: wire.out_of_range ?? false, postponed, postponements, ...times };
 }
 
 function tooOld({ action }: Request): RaftlogError {

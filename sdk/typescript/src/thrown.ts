@@ -1,6 +1,6 @@
 // Texts for the value that a handler has thrown. Anything can be thrown, also a value that `String` refuses.
 
-import { ParkError, RetryAfterError } from "./errors.js";
+import { ParkError, PostponeError, RetryAfterError } from "./errors.js";
 
 /** Causes can form a cycle. */
 const CAUSES_MAX = 8;
@@ -68,7 +68,7 @@ function withCauses(thrown: unknown, show: (error: unknown) => string): string[]
 
 /** For the status of a queue. */
 export function describe(thrown: unknown): string {
-  if (thrown instanceof ParkError || thrown instanceof RetryAfterError) return thrown.message;
+  if (thrown instanceof ParkError || thrown instanceof RetryAfterError || thrown instanceof PostponeError) return thrown.message;
   return withCauses(thrown, textOf).join("; caused by ");
 }
 

@@ -3,8 +3,8 @@
 
 import * as clock from "./clock.js";
 import { aborted, type Cluster, Limit } from "./cluster.js";
-import { Consumer, delayDuration, duration, HOUR } from "./consumer.js";
-import { ParkError, RaftlogError, RetryAfterError } from "./errors.js";
+import { type Ack, Consumer, DAY, delayDuration, duration, durationUpTo, HOUR } from "./consumer.js";
+import { ParkError, PostponeError, RaftlogError, RetryAfterError } from "./errors.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation } from "./operation.js";
 import { EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX, Pace } from "./pace.js";
@@ -29,6 +29,10 @@ export interface ConsumerSettings extends Filter {
   attemptTimeout?: number;
   /** Deliver no operation before its time plus this delay, of at most 400 days. It needs feature level 5, and a shorter one needs `update`. */
   delay?: number;
+  /** Limits the leases that run at a time, in all workers together; 0 means no limit. It needs feature level 6. */
+  maxLeases?: number;
+  /** Limits the operations that all workers together get, as "100/s", "30/m" or "1000/h"; "0/s" means no limit. It needs feature level 6. */
+  maxRate?: string;
   /** Allows another filter than the consumer has. Its entries are added at once, and others are removed when no worker has had them for ten minutes. */
   update?: boolean;
 }
@@ -50,20 +54,14 @@ export interface Delivery {
   id: string;
   /** 1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader. */
   attempt: number;
+  /** The number of times that this operation was postponed. `maxAttempts` does not count them. A worker always sets it. */
+  postponements?: number;
   /** Aborted when the lease is lost, or `drain` has passed after the stop. A handler that then gives up has to throw. */
   signal: AbortSignal;
 }
 
 /** A handler that returns has acknowledged its operation. One that throws gets it again, except after a `ParkError`. */
 export type Handler = (delivery: Delivery) => unknown;
-
-interface Ack {
-  token: string;
-  action: "ack" | "nack" | "park" | "release" | "extend";
-  done_through: number;
-  delay?: string;
-  error?: string;
-}
 
 type End = Omit<Ack, "token" | "done_through">;
 
@@ -184,21 +182,25 @@ export class Worker {
     if (typeof this.#drain !== "number" || !(this.#drain >= 0)) throw new RangeError("drain is a number of milliseconds, and at least 0");
     const { delay } = settings;
     if (delay !== undefined && !(Number.isFinite(delay) && delay >= 0)) throw new RangeError("delay is a number of milliseconds, and at least 0");
-    // Every timeout would come at once.
-    const mistake = delay === undefined && strayKey("delay", "the settings", [this.options]);
-    if (mistake) throw new TypeError(mistake);
+    // JSON would turn NaN into null, which declares no limit.
+    if (!Number.isInteger(settings.maxLeases ?? 0)) throw new RangeError("maxLeases is a number of leases, or 0 for no limit");
+    // Without these, all operations would come at once.
+    for (const name of ["delay", "maxLeases", "maxRate"] as const) {
+      const mistake = settings[name] === undefined && strayKey(name, "the settings", [this.options]);
+      if (mistake) throw new TypeError(mistake);
+    }
     checkFilter(settings, this.options);
     if (typeof this.handler !== "function") throw new TypeError("the handler is not a function: call consume(name, settings, handler, options)");
     if (isGenerator(this.handler)) throw new TypeError(NOT_A_GENERATOR);
   }
 
   async #declare(settings: ConsumerSettings, signal: AbortSignal | undefined): Promise<Pulls> {
-    const { leaseTimeout, backoffMin, backoffMax, maxAttempts, attemptTimeout, delay, ...same } = settings;
+    const { leaseTimeout, backoffMin, backoffMax, maxAttempts, attemptTimeout, delay, maxLeases, maxRate, ...same } = settings;
     // A short limit must not become 0, which would remove it.
     const limit = attemptTimeout === undefined ? undefined : Math.ceil(attemptTimeout);
     const durations = { lease_timeout: duration(leaseTimeout), backoff_min: duration(backoffMin), backoff_max: duration(backoffMax) };
     const body = { ...same, ...durations, max_attempts: maxAttempts, attempt_timeout: duration(limit), delay: delayDuration(delay) };
-    const timeouts = await this.#consumer.declare(body, signal);
+    const timeouts = await this.#consumer.declare({ max_leases: maxLeases, max_rate: maxRate, ...body }, signal);
     this.#attemptTimeout = timeouts.attempt || Infinity;
     return new Pulls(this.#consumer, settings, timeouts.lease, this.#closed.signal);
   }
@@ -341,7 +343,8 @@ export class Worker {
       }
       lease.waitsSince = undefined;
       lease.began ??= clock.now();
-      const delivery = { operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, signal };
+      const postponements = done === 0 ? (lease.postponements ?? 0) : 0;
+      const delivery = { operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, postponements, signal };
       const result = await this.traces.within(operation.headers, () => this.handler(delivery));
       if (isGenerator(result)) {
         this.#fail(new TypeError(NOT_A_GENERATOR));
@@ -362,15 +365,15 @@ export class Worker {
   }
 
   #endAfter(lease: Lease, thrown: unknown): End {
-    const isChosen = thrown instanceof ParkError || thrown instanceof RetryAfterError;
+    const isChosen = thrown instanceof ParkError || thrown instanceof RetryAfterError || thrown instanceof PostponeError;
     if (lease.cancel.signal.aborted && !isChosen) return { action: "release" };
     // This also replaces half of a surrogate pair, which the node would refuse.
     const error = new TextDecoder().decode(new TextEncoder().encode(describe(thrown)).subarray(0, ERROR_BYTES_MAX));
+    if (thrown instanceof PostponeError) return { action: "postpone", error, delay: durationUpTo(DAY, thrown.delay) };
     const why = isChosen ? oneLine(error) : trace(thrown);
     this.#failedHandlers.warn(`a handler of consumer ${this.#consumer.name} has failed at ${quote(lease.subject)}: ${why}`);
     if (thrown instanceof ParkError) return { action: "park", error };
-    // The cluster refuses a whole request for one longer delay.
-    if (thrown instanceof RetryAfterError) return { action: "nack", error, delay: duration(Math.min(Math.max(thrown.delay || 0, 0), HOUR)) };
+    if (thrown instanceof RetryAfterError) return { action: "nack", error, delay: durationUpTo(HOUR, thrown.delay) };
     return { action: "nack", error };
   }
 

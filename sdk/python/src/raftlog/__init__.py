@@ -24,7 +24,7 @@ from ._errors import (
     OtherPastError,
     OutcomeUnknownError,
 )
-from ._handlers import Delivery, ParkError, RetryAfterError
+from ._handlers import Delivery, ParkError, PostponeError, RetryAfterError
 from ._in_memory import InMemory
 from ._machine import (
     ApplyError,
@@ -40,7 +40,7 @@ from ._machine import (
 from ._server import serve
 from ._timers import Timers
 from ._types import Appended, Batch, Duration, History, ListedSubject, NewOperation, Operation, QueryAnswer, SubjectPage
-from .v1.consumers_pb2 import Consumer, Queue, QueueState, SubjectProgress, SubjectState
+from .v1.consumers_pb2 import Consumer, ConsumerLimit, Queue, QueueState, SubjectProgress, SubjectState
 
 __all__ = [
     "AppendError",
@@ -53,6 +53,7 @@ __all__ = [
     "ConditionFailedError",
     "ConditionTooOldError",
     "Consumer",
+    "ConsumerLimit",
     "ConsumerSettings",
     "Credentials",
     "Delivery",
@@ -78,6 +79,7 @@ __all__ = [
     "Output",
     "ParkError",
     "Position",
+    "PostponeError",
     "QueryAnswer",
     "Queue",
     "QueueState",

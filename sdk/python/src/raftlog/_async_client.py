@@ -196,8 +196,8 @@ class AsyncClient:
         """Declares a consumer, and calls `handler` for each of its operations, at least once.
 
         The operations of a subject come in order, and up to `concurrency` subjects at a time. A handler that returns
-        acknowledges its operation. After an exception, the operation comes again: see also `ParkError` and
-        `RetryAfterError`. The task of a handler is cancelled if its lease is lost.
+        acknowledges its operation. After an exception, the operation comes again: see also `ParkError`,
+        `RetryAfterError` and `PostponeError`. The task of a handler is cancelled if its lease is lost.
 
         If the handler returns an awaitable or the future of an executor, the worker waits for that. A plain function
         runs on the event loop, and holds up all others while it blocks. A function with `yield` is a `TypeError`.
@@ -234,7 +234,7 @@ class AsyncClient:
         await _consumers.delete(self._cluster(), name, self._shared.limit(timeout))
 
     async def list_queues(self, name: str, *, failing: bool = False, timeout: Duration | None = None) -> list[Queue]:
-        """The open queues of a consumer, at most 10,000, by their next index.
+        """All open queues of a consumer, by their next index.
 
         With `failing`, those that are not parked, and have failed attempts or an error, or wait for a handler.
         """

@@ -258,7 +258,7 @@ class Client:
         self._run(lambda sender: _consumers.delete(sender.cluster, name, limit), limit)
 
     def list_queues(self, name: str, *, failing: bool = False, timeout: Duration | None = None) -> list[Queue]:
-        """The open queues of a consumer, at most 10,000, by their next index.
+        """All open queues of a consumer, by their next index.
 
         With `failing`, those that are not parked, and have failed attempts or an error, or wait for a handler.
         """

@@ -85,6 +85,13 @@ class ConsumerSettings:
     A shorter delay than the consumer has needs `update`. A cluster below feature level 5 refuses a delay with
     `FEATURE_UNAVAILABLE`.
     """
+    max_leases: int | None = None
+    """Limits the leases that run at a time, in all workers together. The default, 0, means no limit."""
+    max_rate: str | None = None
+    """Limits the operations that all workers together get, retries included: `"100/s"`, `"30/m"` or `"1000/h"`.
+
+    The default, `"0/s"`, means no limit. Below feature level 6, both limits fail with `FEATURE_UNAVAILABLE`.
+    """
 
 
 def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequest:
@@ -93,6 +100,10 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
 
     if settings.order not in ORDERS:
         raise ValueError('the order of a consumer is "subject" or "log"')
+    if not isinstance(settings.max_rate, str | None):
+        raise TypeError('max_rate is a text such as "100/s", "30/m" or "1000/h"')
+    if (settings.max_leases or 0) < 0:
+        raise ValueError("max_leases is a number of leases, or 0 for no limit")
     selection = pb.ConsumerFilter(subjects=_texts(settings.subjects), prefixes=_texts(settings.prefixes))
     is_given = settings.subjects is not None or settings.prefixes is not None
     if is_given and not selection.subjects and not selection.prefixes:
@@ -112,6 +123,8 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         owner=settings.owner,
         attempt_timeout_milliseconds=attempt_timeout,
         delay_milliseconds=None if settings.delay is None else _delay_milliseconds(settings.delay),
+        max_leases=settings.max_leases,
+        max_rate=settings.max_rate,
     )
     return pb.DeclareConsumerRequest(name=name, settings=message, update=settings.update)
 
@@ -193,12 +206,21 @@ async def declare(cluster: Cluster, request: pb.DeclareConsumerRequest, timeout:
 
 
 def _dropped_setting(declared: pb.ConsumerSettings, taken: pb.ConsumerSettings) -> str | None:
-    """Version 0.3.0 drops these without a word. A longer delay stays while a shorter one waits for other workers."""
+    """Earlier versions ignore these. A longer delay stays while a shorter one waits for other workers."""
     if taken.delay_milliseconds < declared.delay_milliseconds:
         return "delay"
     if declared.attempt_timeout_milliseconds not in (0, taken.attempt_timeout_milliseconds):
         return "attempt_timeout"
+    # The value of a limit may differ, because somebody else can change it before the response.
+    if declared.max_leases and not taken.max_leases:
+        return "max_leases"
+    if _has_rate(declared) and not _has_rate(taken):
+        return "max_rate"
     return None
+
+
+def _has_rate(settings: pb.ConsumerSettings) -> bool:
+    return bool(settings.max_rate) and not settings.max_rate.startswith("0/")
 
 
 async def get(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:

@@ -24,6 +24,7 @@ from .v1 import consumers_pb2 as pb
 CANCEL_AT_PART_OF_TIMEOUT = 0.9
 # The cluster refuses a whole request for one longer delay, and keeps no more of an error.
 DELAY_MAX = 3600.0
+POSTPONEMENT_MAX = 24 * 3600.0
 ERROR_BYTES_MAX = 1024
 NOT_BLOCKING = "the handler of a Client cannot be async: use an AsyncClient"
 NOT_A_GENERATOR = "the handler makes a generator, whose code would never run: remove its yield"
@@ -41,6 +42,8 @@ class Delivery:
 
     In a pickled copy, as in a process pool, it stays as it was when the copy was made.
     """
+    postponements: int = 0
+    """The number of times that this operation was postponed. `max_attempts` does not count them."""
 
     @property
     def id(self) -> str:
@@ -48,15 +51,15 @@ class Delivery:
         return f"{self.operation.index}-{self.operation.time_micros}"
 
     def __reduce__(self) -> tuple[object, ...]:
-        return _unpickle_delivery, (self.operation, self.attempt, self.cancelled.is_set())
+        return _unpickle_delivery, (self.operation, self.attempt, self.cancelled.is_set(), self.postponements)
 
     def __copy__(self) -> Delivery:
         """Shares `cancelled`, unlike a pickled copy."""
         return replace(self)
 
 
-def _unpickle_delivery(operation: Operation, attempt: int, is_cancelled: bool) -> Delivery:
-    delivery = Delivery(operation, attempt)
+def _unpickle_delivery(operation: Operation, attempt: int, is_cancelled: bool, postponements: int = 0) -> Delivery:
+    delivery = Delivery(operation, attempt, postponements=postponements)
     if is_cancelled:
         delivery.cancelled.set()
     return delivery
@@ -82,7 +85,23 @@ class RetryAfterError(PicklableError):
 
     def __init__(self, delay: Duration, message: str) -> None:
         super().__init__(message)
-        self.delay_milliseconds = round(min(max(0.0, to_seconds(delay)), DELAY_MAX) * 1000)
+        self.delay_milliseconds = _milliseconds_up_to(DELAY_MAX, delay)
+
+
+class PostponeError(PicklableError):
+    """A handler raises this to get its operation again after `delay`, at most 24 hours. It counts no attempt.
+
+    Below feature level 6, it acts like `RetryAfterError`, and the worker warns once.
+    """
+
+    def __init__(self, delay: Duration, message: str = "") -> None:
+        super().__init__(message)
+        self.delay_milliseconds = _milliseconds_up_to(DELAY_MAX, delay)
+        self.postpone_milliseconds = _milliseconds_up_to(POSTPONEMENT_MAX, delay)
+
+
+def _milliseconds_up_to(limit: float, delay: Duration) -> int:
+    return round(min(max(0.0, to_seconds(delay)), limit) * 1000)
 
 
 class HandlerTypeError(TypeError):
@@ -158,7 +177,8 @@ class Lease:
         if self.began is None:
             self.began = now.monotonic
         attempt = 1 if self.done else self._leased.attempt
-        return Delivery(to_operation(self._leased.operations[self.done]), attempt, self.cancelled)
+        postponements = 0 if self.done else self._leased.postponements
+        return Delivery(to_operation(self._leased.operations[self.done]), attempt, self.cancelled, postponements)
 
     def succeed(self) -> None:
         self.done_through = self._leased.operations[self.done].index
@@ -171,14 +191,16 @@ class Lease:
         if isinstance(error, HandlerTypeError):
             self.error = error
             return
-        is_chosen = isinstance(error, ParkError | RetryAfterError)
+        is_chosen = isinstance(error, ParkError | RetryAfterError | PostponeError)
         # The end of `asyncio.run` cancels the handlers, also during the drain.
         is_cancelled = self.cancelled.is_set() or (isinstance(error, asyncio.CancelledError) and self._is_stopping())
         if is_cancelled and not is_chosen:
             return
         self.error = error
         self.ack.action = pb.LEASE_ACTION_PARK if isinstance(error, ParkError) else pb.LEASE_ACTION_NACK
-        if isinstance(error, RetryAfterError):
+        if isinstance(error, PostponeError):
+            self.ack.postpone_milliseconds = error.postpone_milliseconds
+        if isinstance(error, RetryAfterError | PostponeError):
             self.ack.delay_milliseconds = error.delay_milliseconds
         text = str(error) if is_chosen else f"{type(error).__name__}: {error}"
         self.ack.error = text.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")

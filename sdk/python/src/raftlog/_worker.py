@@ -18,7 +18,7 @@ from . import _consumers
 from ._clock import Moment
 from ._cluster import Cluster
 from ._errors import Error
-from ._handlers import Handlers, HandlerTypeError, Lease, ParkError, RetryAfterError
+from ._handlers import Handlers, HandlerTypeError, Lease, ParkError, PostponeError, RetryAfterError
 from ._logger import LimitedLog
 from ._loop import Loop, Result, is_running, resolve, sleep, wait_any
 from ._pace import EXTENSIONS_PER_TIMEOUT, Pace
@@ -99,6 +99,7 @@ class Worker:
         self._reported: asyncio.Future[None] | None = None
         self._attempt_timeout = math.inf
         self._is_declared = False
+        self._has_warned_of_postponing = False
         self._stopped_at: float | None = None
         self._failure: BaseException | None = None
         # When the stop came, a handler ended, or an answer arrived, whichever was last.
@@ -274,9 +275,9 @@ class Worker:
         self._wake()
         if isinstance(lease.error, HandlerTypeError):
             self._failure = self._failure or lease.error
-        elif lease.error is not None:
+        elif lease.error is not None and not isinstance(lease.error, PostponeError):
             self._log_failure(lease)
-        elif lease.began is not None:
+        elif lease.error is None and lease.began is not None:
             self._pace.ended(lease.done, lease.left, self._loop.time() - lease.began)
         self._start_if_ready(lease.subject)
 
@@ -285,6 +286,15 @@ class Worker:
         message = "a handler of consumer %s has failed at %r: %s"
         text = one_line(lease.ack.error)
         self._failed_handlers.warn(message, self._name, lease.subject, text, error=None if is_chosen else lease.error)
+
+    def _warn_of_postponing(self) -> None:
+        if not self._has_warned_of_postponing:
+            self._has_warned_of_postponing = True
+            self._shared.logger.warning(
+                "the cluster cannot postpone yet, so consumer %s counts a failed attempt and waits at most an hour: "
+                "upgrade all members and archivers, and see `raftctl feature-level`",
+                self._name,
+            )
 
     def _lose(self, lease: Lease) -> None:
         if not lease.is_lost:
@@ -298,7 +308,10 @@ class Worker:
         for lease in extending:
             request.acks.add(token=lease.token, action=pb.LEASE_ACTION_EXTEND, done_through=lease.done_through)
         call = functools.partial(_consumers.call, self._cluster, request, pb.AcknowledgeResponse)
-        lost = set((await self._outlast_outages(call)).lost)
+        response = await self._outlast_outages(call)
+        if not response.postponed and any(isinstance(lease.error, PostponeError) for lease in ended):
+            self._warn_of_postponing()
+        lost = set(response.lost)
         for lease in ended:
             # Nothing is repeated for a lease without a handler.
             if lease.began is not None and lease.token in lost:
