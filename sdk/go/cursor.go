@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -16,6 +18,8 @@ type cursor struct {
 	searchedThrough uint64
 	// isComplete is set once a limit or the last index is reached.
 	isComplete bool
+	// hasBegun is set by the first message. From then on, an ExpiredThrough of 0 means that nothing may be missing.
+	hasBegun bool
 }
 
 // A logMessage is a response of Read or Watch.
@@ -25,7 +29,8 @@ type logMessage struct {
 	searchedThrough *uint64
 	resumeToken     string
 	// sinceIndex is 0 unless the replicator has begun at a time.
-	sinceIndex uint64
+	sinceIndex     uint64
+	expiredThrough uint64
 }
 
 // tokenAfter returns the resume token of an operation from a replicator before version 0.3, which sends one only for each message. Those
@@ -52,6 +57,14 @@ func newCursor(selection Selection) cursor {
 	return cursor{rest: selection}
 }
 
+// expiredThrough returns nil unless the request continues an earlier one.
+func (c *cursor) expiredThrough() *uint64 {
+	if !c.hasBegun && c.rest.ExpiredThrough == 0 {
+		return nil
+	}
+	return proto.Uint64(c.rest.ExpiredThrough)
+}
+
 func (c *cursor) readRequest() *raftlogv1.ReadRequest {
 	s := c.rest
 	return &raftlogv1.ReadRequest{
@@ -60,6 +73,8 @@ func (c *cursor) readRequest() *raftlogv1.ReadRequest {
 		AllowStale:      s.AllowStale,
 		Subjects:        s.Subjects,
 		SubjectPrefixes: s.Prefixes,
+		SkipExpired:     s.SkipExpired,
+		ExpiredThrough:  c.expiredThrough(),
 		Limit:           s.Limit,
 		Last:            s.Last,
 		SinceMicros:     s.sinceMicros(),
@@ -74,6 +89,8 @@ func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 		AllowStale:      s.AllowStale,
 		Subjects:        s.Subjects,
 		SubjectPrefixes: s.Prefixes,
+		SkipExpired:     s.SkipExpired,
+		ExpiredThrough:  c.expiredThrough(),
 	}
 	if s.ResumeToken == "" {
 		request.FromIndex = s.From
@@ -85,6 +102,8 @@ func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 // advance checks that a message continues the previous one, and moves on. hasLimit is set if the request of its stream had a limit.
 func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 	s := &c.rest
+	c.hasBegun = true
+	s.ExpiredThrough = max(s.ExpiredThrough, message.expiredThrough)
 	if s.sinceMicros() != 0 {
 		s.From = max(s.From, message.sinceIndex)
 		s.Since = time.Time{}
@@ -100,7 +119,7 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 		hasGaps := s.hasFilter() || s.Last != 0
 		for at, logged := range message.operations {
 			index := logged.GetIndex()
-			if index < next || index == 0 || index+1 == 0 || (index > next && next != 0 && !hasGaps) {
+			if index < next || index == 0 || index+1 == 0 || (index > next && next != 0 && !hasGaps && index-1 > s.ExpiredThrough) {
 				return Batch{}, fmt.Errorf("it sent operation %d instead of %d", index, next)
 			}
 			operations[at] = operationOf(logged)
@@ -131,5 +150,5 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 		}
 	}
 	c.isComplete = c.isComplete || (s.To != 0 && s.From > s.To)
-	return Batch{Operations: operations, SearchedThrough: c.searchedThrough, ResumeToken: s.ResumeToken}, nil
+	return Batch{Operations: operations, SearchedThrough: c.searchedThrough, ResumeToken: s.ResumeToken, ExpiredThrough: s.ExpiredThrough}, nil
 }

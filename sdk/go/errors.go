@@ -143,3 +143,13 @@ type HistoryDroppedError struct {
 func (e *HistoryDroppedError) Error() string {
 	return fmt.Sprintf("the operations before index %d were dropped", e.FirstIndex)
 }
+
+// ExpiredError means that a call needs operations that have expired. [Selection.SkipExpired] lets a read or a watch pass over them.
+type ExpiredError struct {
+	// ExpiredThrough is the last of them. Earlier operations of other subjects may be kept, so a read from the next index on could miss those.
+	ExpiredThrough uint64
+}
+
+func (e *ExpiredError) Error() string {
+	return fmt.Sprintf("operations up to index %d have expired", e.ExpiredThrough)
+}

@@ -135,6 +135,9 @@ func (f *failure) details() error {
 		if first := f.number("first_index"); first != 0 {
 			return &HistoryDroppedError{FirstIndex: first}
 		}
+		if through := f.number("expired_through"); through != 0 {
+			return &ExpiredError{ExpiredThrough: through}
+		}
 	}
 	return nil
 }

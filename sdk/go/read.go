@@ -54,6 +54,11 @@ type Selection struct {
 	// AllowStale ends the read at what one member has, which may lag behind, without asking the leader. A watch then begins without a
 	// leader in a cluster that allows erasure too, and may return data that were erased meanwhile.
 	AllowStale bool
+	// SkipExpired passes over expired operations instead of failing with an [*ExpiredError], also over those that expire meanwhile.
+	SkipExpired bool
+	// ExpiredThrough is for the next page, or a stored ResumeToken. With the value from the earlier [History] or [Batch], the call passes
+	// over only the operations that had expired then.
+	ExpiredThrough uint64
 
 	// The remaining fields are only for reads.
 
@@ -68,6 +73,8 @@ type History struct {
 	Operations []Operation
 	// SearchedThrough is the index through which the log was read: the argument for [IfUnchanged].
 	SearchedThrough uint64
+	// ExpiredThrough is 0 unless operations up to this index may be missing, because they have expired.
+	ExpiredThrough uint64
 }
 
 // A Batch is a part of a read or a watch. It has no operations if it only reports progress.
@@ -77,10 +84,15 @@ type Batch struct {
 	SearchedThrough uint64
 	// ResumeToken continues a watch after this batch, also in another process: see [Selection.ResumeToken]. It is empty in reads.
 	ResumeToken string
+	// ExpiredThrough is as in [History]. After the first batch, it rises only with [Selection.SkipExpired].
+	ExpiredThrough uint64
 }
 
-// Read returns the selected operations, including all that were acknowledged before the call. It never returns a part of them: if the
-// cluster has dropped some, it fails with a [*HistoryDroppedError].
+// Read returns the selected operations, including all that were acknowledged before the call. If the cluster has dropped some,
+// it fails with a [*HistoryDroppedError].
+//
+// A read with a filter that starts at the beginning, or has Last, leaves out expired operations, and sets [History.ExpiredThrough]. Other
+// reads fail at them with an [*ExpiredError].
 //
 // Concurrent reads of exact subjects share requests, unless the context has outgoing gRPC metadata or the client has [WithDialOptions].
 func (c *Client) Read(ctx context.Context, selection Selection) (History, error) {
@@ -95,6 +107,7 @@ func (c *Client) Read(ctx context.Context, selection Selection) (History, error)
 			history.Operations = append(history.Operations, batch.Operations...)
 		}
 		history.SearchedThrough = batch.SearchedThrough
+		history.ExpiredThrough = batch.ExpiredThrough
 	}
 	return history, nil
 }
@@ -107,8 +120,8 @@ func (c *Client) ReadBatches(ctx context.Context, selection Selection) iter.Seq2
 
 // Watch yields the selected operations in order, and then new operations as they are committed. After a failure it continues at any
 // node, without gaps or repeats. It ends when the loop does, or after an error: the context has ended, no node has answered within the
-// timeout of the client, operations were dropped ([*HistoryDroppedError]), or the cluster has another history ([ReasonOtherPast],
-// [ReasonWrongCluster]).
+// timeout of the client, operations were dropped ([*HistoryDroppedError]) or have expired ([*ExpiredError]), or the cluster has another
+// history ([ReasonOtherPast], [ReasonWrongCluster]). It begins like [Client.Read], and [Client.WatchBatches] tells what had expired then.
 func (c *Client) Watch(ctx context.Context, selection Selection) iter.Seq2[Operation, error] {
 	batches := c.WatchBatches(ctx, selection)
 	return func(yield func(Operation, error) bool) {

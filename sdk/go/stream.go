@@ -184,7 +184,8 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 		if problem != nil {
 			return &failure{class: refused, address: address, message: problem.Error() + ": do not use its answers, and see its log"}
 		}
-		hasMoved := len(batch.Operations) > 0 || r.searchedThrough != before.searchedThrough || r.rest.ResumeToken != before.rest.ResumeToken
+		hasMoved := len(batch.Operations) > 0 || r.searchedThrough != before.searchedThrough || r.rest.ResumeToken != before.rest.ResumeToken ||
+			r.rest.ExpiredThrough != before.rest.ExpiredThrough
 		if hasMoved || r.isWatch {
 			r.progressed()
 		}
@@ -276,7 +277,7 @@ func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), 
 			if err != nil {
 				return logMessage{}, err
 			}
-			return logMessage{response.Operations, response.SearchedThrough, response.ResumeToken, response.SinceIndex}, nil
+			return logMessage{response.Operations, response.SearchedThrough, response.ResumeToken, response.SinceIndex, response.ExpiredThrough}, nil
 		}, err
 	}
 	stream, err := log.Read(ctx, r.readRequest())
@@ -302,5 +303,5 @@ func receiveOnce(response *raftlogv1.ReadResponse) func() (logMessage, error) {
 }
 
 func readMessageOf(response *raftlogv1.ReadResponse) logMessage {
-	return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex}
+	return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex, response.ExpiredThrough}
 }

@@ -1,7 +1,7 @@
 // Sends requests to the nodes. Any node serves any request, so the client stays with one until that fails.
 
 import { after, now } from "./clock.js";
-import { RaftlogError } from "./errors.js";
+import { ExpiredError, RaftlogError } from "./errors.js";
 import { Failure, responseFailure, toFailure } from "./failure.js";
 import { textOf } from "./thrown.js";
 import type { OpenTelemetry } from "./opentelemetry.js";
@@ -274,6 +274,8 @@ export class Attempts {
 
   /** Returns the milliseconds until the next attempt, or throws if there is none. */
   delayAfter(action: string, address: string, failure: Failure): number {
+    // No other node has these operations.
+    if (failure.isExpired) throw new ExpiredError(`cannot ${action}: ${failure.message}`, failure.reason, failure.details);
     const nodes = this.cluster.addresses.length;
     if (failure.reason || !this.best?.reason) this.best = failure;
     if (failure.retryAfter > 0) this.heldUntil.set(address, now() + failure.retryAfter);

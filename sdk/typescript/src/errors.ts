@@ -14,6 +14,13 @@ export class RaftlogError extends Error {
   }
 }
 
+/** A call needs operations that have expired. `skipExpired` lets `read` and `follow` pass over them. */
+export class ExpiredError extends RaftlogError {
+  override name = "ExpiredError";
+  /** The last of them. Earlier operations of other subjects may be kept. */
+  readonly expiredThrough = Number(this.details.expired_through);
+}
+
 /** An append has failed. */
 export class AppendError extends RaftlogError {
   override name = "AppendError";

@@ -11,6 +11,10 @@ export class Failure extends RaftlogError {
   isFinal = false;
   /** The server wants no repetition for so many milliseconds. */
   retryAfter = 0;
+
+  get isExpired(): boolean {
+    return this.reason === "OUT_OF_RANGE" && typeof this.details.expired_through === "number";
+  }
 }
 
 /** These come with a status that is retried otherwise. */

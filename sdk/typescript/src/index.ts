@@ -2,7 +2,7 @@ export type { Appended } from "./append.js";
 export type { AppendOptions } from "./append-options.js";
 export { Client } from "./client.js";
 export type { CallOptions, ClientOptions, Logger } from "./cluster.js";
-export { AppendError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "./errors.js";
+export { AppendError, ExpiredError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "./errors.js";
 export type { OpenTelemetry } from "./opentelemetry.js";
 export type { NewOperation, Operation } from "./operation.js";
 export type { Batch, Filter, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";

@@ -2,6 +2,7 @@
 
 import { now } from "./clock.js";
 import { aborted, Attempts, type CallOptions, type Cluster, Limit, type Request, sleep } from "./cluster.js";
+import { ExpiredError } from "./errors.js";
 import { Failure, refusal, toFailure } from "./failure.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
@@ -21,12 +22,18 @@ export interface Selection extends Filter {
   since?: Date | string;
   /** Begin with the last so many operations. */
   last?: number;
+  /** Pass over expired operations instead of throwing an `ExpiredError`, also over those that expire meanwhile. */
+  skipExpired?: boolean;
+  /** To continue an earlier call: its `expiredThrough`. The call passes over only the operations that had expired then. */
+  expiredThrough?: number;
 }
 
 export interface History {
   operations: Operation[];
   /** The index to use in `unchangedSince`. */
   searchedThrough: number;
+  /** Present if operations up to this index may be missing, because they have expired. */
+  expiredThrough?: number;
 }
 
 export interface FollowOptions {
@@ -47,6 +54,8 @@ export interface Batch {
   operations: Followed[];
   /** Continues after this batch, also in another process. */
   resumeToken: string;
+  /** As in `History`. With `skipExpired`, later operations may be missing too. */
+  expiredThrough?: number;
 }
 
 export interface SubjectQuery {
@@ -96,15 +105,49 @@ function toQuery(selection: Selection): Request["query"] {
   return { subject: subjects, prefix: prefixes, from, to, since: isDate ? (since as Date).toISOString() : since?.toString(), last };
 }
 
+/** The expired operations that a call passes over. Version 0.4.0 rejects both parameters, so each is sent only once something has expired. */
+class ExpiryTracker {
+  #through: number;
+  #isSkipping = false;
+
+  constructor(private readonly selection: Selection) {
+    this.#through = selection.expiredThrough ?? 0;
+  }
+
+  get query(): Request["query"] {
+    return { expired_through: this.#through || undefined, skip_expired: this.#isSkipping || undefined };
+  }
+
+  get result(): { expiredThrough?: number } {
+    return this.#through > 0 ? { expiredThrough: this.#through } : {};
+  }
+
+  observe(through: number | string | null | undefined): void {
+    this.#through = Math.max(this.#through, Number(through) || 0);
+  }
+
+  /** Returns whether to repeat a request that was rejected at expired operations. */
+  beginSkipping(): boolean {
+    if (this.#isSkipping || !this.selection.skipExpired) return false;
+    this.#isSkipping = true;
+    return true;
+  }
+}
+
 export async function read(cluster: Cluster, selection: Selection, options: CallOptions): Promise<History> {
-  type Page = { operations: WireOperation[]; next: number | null; searched_through: number };
+  type Page = { operations: WireOperation[]; next: number | null; searched_through: number; expired_through?: number };
   checkFilter(selection, options);
   const operations: Operation[] = [];
+  const expiry = new ExpiryTracker(selection);
   for (;;) {
-    const request = { action: "read", path: "/v1/operations", query: { ...toQuery(selection), page: true } };
-    const page = await cluster.call<Page>(request, options, (it) => Array.isArray(it.operations));
+    const request = { action: "read", path: "/v1/operations", query: { ...toQuery(selection), ...expiry.query, page: true } };
+    const page = await cluster.call<Page>(request, options, (it) => Array.isArray(it.operations)).catch((error: unknown) => {
+      if (!(error instanceof ExpiredError && expiry.beginSkipping())) throw error;
+    });
+    if (!page) continue;
+    expiry.observe(page.expired_through);
     operations.push(...page.operations.map(fromWire));
-    if (page.next === null) return { operations, searchedThrough: page.searched_through };
+    if (page.next === null) return { operations, searchedThrough: page.searched_through, ...expiry.result };
     selection = { ...selection, from: page.next, since: undefined, last: undefined };
   }
 }
@@ -185,6 +228,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
   const query = { ...toQuery(selection), stale: options.stale };
   let { resumeToken = "" } = options;
   let attempts = new Attempts(cluster);
+  const expiry = new ExpiryTracker(selection);
   let warnAt = 0;
   while (!signal?.aborted) {
     const address = attempts.nextAddress();
@@ -192,7 +236,9 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
     const limit = new Limit(signal).set(SILENCE_MAX);
     let failure = new Failure(`${address}: the stream has ended`, "");
     try {
-      const response = await cluster.send(address, { action: "follow", path: "/v1/operations", query, headers }, limit.signal);
+      const request = { action: "follow", path: "/v1/operations", query: { ...query, ...expiry.query }, headers };
+      const response = await cluster.send(address, request, limit.signal);
+      expiry.observe(response.headers.get("raftlog-expired-through"));
       // The stream has reached `to`.
       if (response.status === 204 || !response.body) return;
       for await (const arrived of events(response.body, limit)) {
@@ -202,7 +248,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
         if (batch.operations.length > 0 || batch.resumeToken !== resumeToken) {
           resumeToken = batch.resumeToken;
           attempts = new Attempts(cluster);
-          yield batch;
+          yield { ...batch, ...expiry.result };
         }
         if (isLast) return;
         if (ending) throw ending;
@@ -213,6 +259,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
       limit.end();
     }
     if (signal?.aborted) return;
+    if (failure.isExpired && expiry.beginSkipping()) continue;
     // The first failure after progress is no outage yet.
     const isOutage = attempts.best !== undefined;
     const delay = attempts.delayAfter("follow", address, failure);

@@ -117,6 +117,8 @@ class AsyncClient:
         limit: int | None = None,
         last: int | None = None,
         stale: bool = False,
+        skip_expired: bool = False,
+        expired_through: int | None = None,
         timeout: Duration | None = None,
     ) -> History:
         """Reads the operations that have one of the `subjects` or `prefixes` into memory; without either, all.
@@ -126,9 +128,15 @@ class AsyncClient:
 
         `since` starts with the first operation at or after a time, or with the next operation if there is none yet.
 
-        Raises `NoLongerHeldError` instead of returning a part of the history.
+        Raises `NoLongerHeldError` if the cluster has dropped a part of the history.
+
+        A read with a filter that starts at the beginning, or has `last`, leaves out expired operations, and says so in
+        `expired_through`. Pass that to the read of the next page. Other reads raise `ExpiredError` at expired
+        operations, unless they have `skip_expired`.
         """
-        request = read_request(subjects, prefixes, from_index, since, to_index, limit, last, stale)
+        request = read_request(
+            subjects, prefixes, from_index, since, to_index, limit, last, stale, skip_expired, expired_through
+        )
         reader = Reader(request, self._shared.limit(timeout))
         return await reader.collect(self._cluster())
 
@@ -142,6 +150,8 @@ class AsyncClient:
         resume_token: str | None = None,
         follow: bool = True,
         stale: bool = False,
+        skip_expired: bool = False,
+        expired_through: int | None = None,
         timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Iterates over the operations that have one of the `subjects` or `prefixes`; without either, over all.
@@ -151,8 +161,12 @@ class AsyncClient:
         the time for which no member serves it; time without operations does not count.
 
         With `stale`, it needs no leader, so it may return data that were erased meanwhile.
+
+        It treats expired operations as a read does. If it falls behind the expiry, it raises `ExpiredError`.
         """
-        request = watch_request(subjects, prefixes, from_index, since, resume_token, follow, stale)
+        request = watch_request(
+            subjects, prefixes, from_index, since, resume_token, follow, stale, skip_expired, expired_through
+        )
         return AsyncWatch(self, Reader(request, self._shared.limit(timeout)))
 
     async def subjects(
@@ -302,6 +316,11 @@ class AsyncWatch:
     def resume_token(self) -> str | None:
         """Continues after the last operation that this watch has returned, also in another process."""
         return self._reader.resume_token
+
+    @property
+    def expired_through(self) -> int:
+        """As in `History`. It is known once the watch has returned something, or has ended."""
+        return self._reader.expired_through
 
     def __aiter__(self) -> AsyncWatch:
         return self

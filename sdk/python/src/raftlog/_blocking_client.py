@@ -166,10 +166,14 @@ class Client:
         limit: int | None = None,
         last: int | None = None,
         stale: bool = False,
+        skip_expired: bool = False,
+        expired_through: int | None = None,
         timeout: Duration | None = None,
     ) -> History:
         """Reads operations into memory, see `AsyncClient.read`."""
-        request = read_request(subjects, prefixes, from_index, since, to_index, limit, last, stale)
+        request = read_request(
+            subjects, prefixes, from_index, since, to_index, limit, last, stale, skip_expired, expired_through
+        )
         reader = Reader(request, self._shared.limit(timeout))
         return self._run(lambda sender: reader.collect(sender.cluster), reader.timeout, reads=True)
 
@@ -183,10 +187,14 @@ class Client:
         resume_token: str | None = None,
         follow: bool = True,
         stale: bool = False,
+        skip_expired: bool = False,
+        expired_through: int | None = None,
         timeout: Duration | None = None,
     ) -> Watch:
         """Iterates over operations and waits for new ones, see `AsyncClient.watch`."""
-        request = watch_request(subjects, prefixes, from_index, since, resume_token, follow, stale)
+        request = watch_request(
+            subjects, prefixes, from_index, since, resume_token, follow, stale, skip_expired, expired_through
+        )
         return Watch(self, Reader(request, self._shared.limit(timeout)))
 
     def subjects(
@@ -331,6 +339,11 @@ class Watch:
     def resume_token(self) -> str | None:
         """Continues after the last operation that this watch has returned, also in another process."""
         return self._reader.resume_token
+
+    @property
+    def expired_through(self) -> int:
+        """As in `History`. It is known once the watch has returned something, or has ended."""
+        return self._reader.expired_through
 
     def __iter__(self) -> Watch:
         return self

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from ._cluster import Cluster, Response
 from ._connections import Connection
-from ._errors import Error, NoLongerHeldError, TimedOutError
+from ._errors import Error, ExpiredError, NoLongerHeldError, TimedOutError
 from ._loop import Result, sleep
 from ._query import ATTEMPT_MIN, ATTEMPTS
 from ._retry import PROMPT_RETRIES_MAX, TIMED_OUT, Attempts, Failure, Kind
@@ -189,7 +189,8 @@ async def repeat(
                 cluster.leave(failure.address)
             delay = attempts.delay_after(failure)
             if delay is None:
-                error = NoLongerHeldError if failure.reason == "OUT_OF_RANGE" else Error
+                gone = ExpiredError if failure.is_expired else NoLongerHeldError
+                error = gone if failure.reason == "OUT_OF_RANGE" else Error
                 raise error(f"cannot {ACTIONS[method]}: {failure}", failure.reason, failure.metadata) from None
             best = failure if failure.reason or best is None or not best.reason else best
         if cluster.loop.time() + delay >= deadline:

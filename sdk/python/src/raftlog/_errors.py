@@ -98,6 +98,15 @@ class NoLongerHeldError(Error):
         return number(self.metadata, "first_index")
 
 
+class ExpiredError(Error):
+    """The call needs operations that have expired. `skip_expired` lets a read or a watch pass over them."""
+
+    @property
+    def expired_through(self) -> int:
+        """The last of them. Earlier operations of other subjects may be kept."""
+        return number(self.metadata, "expired_through")
+
+
 class OtherPastError(Error):
     """The resume token is from another cluster, or from a history that was lost in a recovery."""
 

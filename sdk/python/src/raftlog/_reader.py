@@ -12,7 +12,7 @@ from ._channel import Stream
 from ._clock import monotonic
 from ._cluster import Cluster
 from ._connections import Connection
-from ._errors import Error, NoLongerHeldError, OtherPastError, TimedOutError, number
+from ._errors import Error, ExpiredError, NoLongerHeldError, OtherPastError, TimedOutError, number
 from ._loads import can_batch
 from ._loop import resolve, sleep, wait_any
 from ._retry import TIMED_OUT, Attempts, Failure, Kind
@@ -52,6 +52,8 @@ def read_request(
     limit: int | None,
     last: int | None,
     stale: bool,
+    skip_expired: bool,
+    expired_through: int | None,
 ) -> ReadRequest:
     if any(value is not None and value < 1 for value in (to_index, limit, last)) or (limit and last):
         raise ValueError("to_index, limit and last must be at least 1, and limit and last exclude each other")
@@ -65,6 +67,8 @@ def read_request(
         limit=limit or 0,
         last=last or 0,
         allow_stale=stale,
+        skip_expired=skip_expired,
+        expired_through=expired_through,
     )
 
 
@@ -76,6 +80,8 @@ def watch_request(
     resume_token: str | None,
     follow: bool,
     stale: bool,
+    skip_expired: bool,
+    expired_through: int | None,
 ) -> WatchRequest:
     if (from_index is not None or since) and resume_token:
         raise ValueError("give either from_index or resume_token, and since only without resume_token")
@@ -89,6 +95,8 @@ def watch_request(
         until_current=not follow,
         keep_alive=follow,
         allow_stale=stale,
+        skip_expired=skip_expired,
+        expired_through=expired_through,
     )
 
 
@@ -141,6 +149,10 @@ class Reader:
     def is_exhausted(self) -> bool:
         return self._is_closed or (self._has_ended and not self._received)
 
+    @property
+    def expired_through(self) -> int:
+        return self._request.expired_through
+
     def take(self) -> Operation | None:
         """The next operation that has arrived."""
         self._has_progress = False
@@ -155,9 +167,10 @@ class Reader:
         has_progress = self._has_progress
         operations = list(iter(self.take, None))
         if not operations:
-            return Batch([], self.resume_token, self.searched_through) if has_progress else None
+            return Batch([], self.resume_token, self.searched_through, self.expired_through) if has_progress else None
         # After operations without tokens, an earlier token would repeat them.
-        return Batch(operations, self.resume_token if operations[-1].resume_token else None, self.searched_through)
+        token = self.resume_token if operations[-1].resume_token else None
+        return Batch(operations, token, self.searched_through, self.expired_through)
 
     def close(self) -> None:
         """Any thread may call this, also in a finalizer."""
@@ -174,7 +187,7 @@ class Reader:
                 operations.extend(iter(self.take, None))
         finally:
             self.disconnect()
-        return History(operations, self.searched_through)
+        return History(operations, self.searched_through, self.expired_through)
 
     async def receive(self, cluster: Cluster) -> None:
         """Waits for operations, progress or the end. It can be called again after it was cancelled.
@@ -298,9 +311,12 @@ class Reader:
                 raise _too_old(address)
             self._token = ""
             raise Failure(Kind.RETRY, address, "it does not support resume tokens")
+        # The next stream sends this even if it is 0, so that it passes over nothing that expires meanwhile.
+        self._request.expired_through = max(self.expired_through, message.expired_through)
         following = self._next
         for operation in message.operations:
-            if following and (operation.index < following if self._is_selective else operation.index != following):
+            may_follow_gap = self._is_selective or operation.index - 1 <= self.expired_through
+            if following and (operation.index < following if may_follow_gap else operation.index != following):
                 text = f"it sent operation {operation.index} instead of {following}: do not use its answers"
                 raise Failure(Kind.REFUSED, address, text)
             following = operation.index + 1
@@ -376,6 +392,8 @@ class Search:
         reason = failure.reason
         if reason in ("OTHER_PAST", "WRONG_CLUSTER"):
             raise OtherPastError(f"cannot continue: {failure}", reason) from None
+        if failure.is_expired:
+            raise ExpiredError(f"cannot read: {failure}", reason, failure.metadata) from None
         held_from = number(failure.metadata, "first_index") if reason == "OUT_OF_RANGE" else 0
         if held_from or failure.kind is Kind.NOT_A_NODE:
             self._candidates.discard(failure.address)

@@ -94,6 +94,10 @@ class Failure(Exception):
         return f"{self.address}: {one_line(self.message)}{reason}"
 
     @property
+    def is_expired(self) -> bool:
+        return self.reason == "OUT_OF_RANGE" and "expired_through" in self.metadata
+
+    @property
     def may_have_appended(self) -> bool:
         return self.kind in (Kind.REPEAT, Kind.UNKNOWN)
 

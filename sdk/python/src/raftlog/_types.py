@@ -94,6 +94,8 @@ class History:
     operations: Sequence[Operation]
     searched_through: int
     """The index through which the log was read: the value for `unchanged_since`."""
+    expired_through: int = 0
+    """If not 0, operations up to this index may be missing, because they have expired."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +107,8 @@ class Batch:
     """Continues a watch after this batch, also in another process. Only version 0.1.0 may give none."""
     searched_through: int
     """All selected operations up to this index were returned."""
+    expired_through: int = 0
+    """As in `History`. After the first batch, it rises only with `skip_expired`."""
 
 
 @dataclass(frozen=True, slots=True)
