@@ -9,6 +9,7 @@ import (
 	"context"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -45,6 +46,9 @@ type loadBatcher struct {
 	// wasShared is set if the last batch had several loads. The next load is then likely to be the first of several too.
 	wasShared        bool
 	unsupportedUntil time.Time
+
+	// isSuspect is set while the last call has failed in a way that may mean the lack of ReadMany.
+	isSuspect atomic.Bool
 }
 
 // A loadBatch is a shared call of ReadMany. It is canceled when no caller waits for it.
@@ -75,7 +79,7 @@ func (s Selection) isLoad() bool {
 // usesContextValues reports whether gRPC may take credentials or a trace from the context. A shared call would lose them.
 func (c *Client) usesContextValues(ctx context.Context) bool {
 	_, hasMetadata := metadata.FromOutgoingContext(ctx)
-	return hasMetadata || len(c.options.dial) > 0
+	return hasMetadata || (len(c.options.dial) > 0 && !c.options.sharesReads)
 }
 
 // load returns the whole result of a read, or an error of gRPC. With neither, the caller has to use Read.
@@ -180,13 +184,19 @@ func (b *loadBatcher) gather(batch *loadBatch) {
 
 func (b *loadBatcher) call(ctx context.Context, l link, reads []*raftlogv1.ReadRequest) readManyResult {
 	began := time.Now()
+	wasSuspect := b.isSuspect.Load()
 	var response raftlogv1.ReadManyResponse
 	err := l.channel.Invoke(l.authorize(ctx), raftlogv1.OperationLog_ReadMany_FullMethodName, &raftlogv1.ReadManyRequest{Reads: reads}, &response)
 	switch {
 	case err == nil && len(response.Outcomes) == len(reads):
+		b.isSuspect.Store(false)
 		return readManyResult{outcomes: response.Outcomes}
 	case err != nil && wouldFailReadToo(status.Code(err), failureOf(l.address, err).reason, time.Since(began)):
 		return readManyResult{err: err}
+	case isTransient(status.Code(err)) && !wasSuspect:
+		// A reset of the connection, also behind a proxy, looks like a missing route. Only the route fails the next call too.
+		b.isSuspect.Store(true)
+		return readManyResult{}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -197,11 +207,16 @@ func (b *loadBatcher) call(ctx context.Context, l link, reads []*raftlogv1.ReadR
 // wouldFailReadToo tells the failure of a member from the lack of ReadMany, which has many codes: an older node denies unknown calls to
 // clients that are limited to prefixes, and a proxy may respond with any status of HTTP.
 func wouldFailReadToo(code codes.Code, reason Reason, took time.Duration) bool {
-	switch code {
-	case codes.Canceled, codes.DeadlineExceeded:
+	if code == codes.Canceled || code == codes.DeadlineExceeded {
 		return true
+	}
+	return isTransient(code) && (reason != "" || took >= promptRejectionMax)
+}
+
+func isTransient(code codes.Code) bool {
+	switch code {
 	case codes.Unavailable, codes.ResourceExhausted, codes.Aborted, codes.Internal, codes.Unknown:
-		return reason != "" || took >= promptRejectionMax
+		return true
 	}
 	return false
 }

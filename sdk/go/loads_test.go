@@ -58,6 +58,7 @@ func TestLoadThatMayHaveCredentialsInItsContextIsAStream(t *testing.T) {
 	equal(t, servedBy(t.Context(), client), "a.ReadMany")
 	equal(t, servedBy(metadata.AppendToOutgoingContext(t.Context(), "tenant", "1"), client), "a.Read")
 	equal(t, servedBy(t.Context(), connect(t, address, WithDialOptions(grpc.WithChainStreamInterceptor()))), "a.Read")
+	equal(t, servedBy(t.Context(), connect(t, address, WithDialOptions(grpc.WithUserAgent("shop")), WithSharedReads())), "a.ReadMany")
 }
 
 func TestMissingReadManyIsTriedAgainLater(t *testing.T) {

@@ -15,6 +15,7 @@ type options struct {
 	timeout      time.Duration
 	followLeader bool
 	dial         []grpc.DialOption
+	sharesReads  bool
 	logger       *slog.Logger
 	// traces is nil without [WithTraces].
 	traces *traces
@@ -73,9 +74,15 @@ func WithServerName(name string) Option {
 
 // WithDialOptions adds options of gRPC, such as interceptors or a stats handler for traces. The client's own dialer and credentials
 // take precedence. A request that several appends share has none of the values of their contexts. With these options, each read
-// is a stream of its own that has its caller's context, so concurrent reads of subjects cost more.
+// is a stream of its own that has its caller's context, so concurrent reads of subjects cost more: see [WithSharedReads].
 func WithDialOptions(dial ...grpc.DialOption) Option {
 	return func(o *options) { o.dial = append(o.dial, dial...) }
+}
+
+// WithSharedReads lets concurrent reads of subjects share unary calls although the client has [WithDialOptions]. Use it unless those
+// options take credentials or traces from a caller's context, or have a stream interceptor that every read has to pass.
+func WithSharedReads() Option {
+	return func(o *options) { o.sharesReads = true }
 }
 
 // WithLogger sets where [Client.Consume] reports outages, failed handlers and lost leases. The default is [slog.Default].

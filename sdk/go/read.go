@@ -94,7 +94,8 @@ type Batch struct {
 // A read with a filter that starts at the beginning, or has Last, leaves out expired operations, and sets [History.ExpiredThrough]. Other
 // reads fail at them with an [*ExpiredError].
 //
-// Concurrent reads of exact subjects share requests, unless the context has outgoing gRPC metadata or the client has [WithDialOptions].
+// Concurrent reads of exact subjects share requests, unless the context has outgoing gRPC metadata or the client has [WithDialOptions]
+// without [WithSharedReads].
 func (c *Client) Read(ctx context.Context, selection Selection) (History, error) {
 	var history History
 	for batch, err := range c.ReadBatches(ctx, selection) {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import math
 import sys
 from typing import NamedTuple
 
@@ -70,6 +71,8 @@ class LoadBatcher:
         self._timer: Timer | None = None
         self._calls = 0
         self._unsupported_until = 0.0
+        # Since when calls fail in a way that may mean the lack of the call.
+        self._suspect_since = math.inf
 
     def add(self, read: ReadRequest, timeout: float) -> asyncio.Future[LoadOutcome]:
         """The call lasts as long as its most patient caller, so each caller limits its own wait, and then cancels."""
@@ -109,7 +112,13 @@ class LoadBatcher:
         self._calls -= 1
         response = CANCELLED if call.cancelled() or call.exception() else call.result()
         outcomes = _outcomes(response, len(batch), self._loop.time() - began)
-        if len(outcomes) != len(batch):
+        if len(outcomes) == len(batch):
+            self._suspect_since = math.inf
+        elif isinstance(response, Status) and response.code in TRANSIENT and began < self._suspect_since:
+            # A reset of the connection looks like a missing route. Only the route fails the next call too.
+            self._suspect_since = min(self._suspect_since, self._loop.time())
+            outcomes = [None] * len(batch)
+        else:
             self._unsupported_until = self._loop.time() + RETRY_INTERVAL
             batch += self._waiting
             outcomes = [None] * len(batch)

@@ -148,7 +148,7 @@ pub(crate) fn classify_status(status: &Status) -> Class {
 }
 
 /// Whether a failure with this code, and without a reason, is usually transient.
-fn is_transient(code: Code) -> bool {
+pub(crate) fn is_transient(code: Code) -> bool {
     match code {
         Code::Unavailable
         | Code::Aborted

@@ -15,7 +15,11 @@ use raftlog_proto::{
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::{Code, Status};
 
-use crate::{connection::GrpcConnection, error::reason_of, security::CallCredentials};
+use crate::{
+    connection::GrpcConnection,
+    error::{is_transient, reason_of},
+    security::CallCredentials,
+};
 
 /// Maximum number of loads in a batch.
 const BATCH_LOADS_MAX: usize = 256;
@@ -66,6 +70,8 @@ struct SubjectReadBatcherState {
     /// The identity with which that batch is sent.
     identity: CallCredentials,
     unsupported_until: Option<Instant>,
+    /// The last call has failed in a way that may mean the lack of `ReadMany`.
+    is_suspect: bool,
 }
 
 #[derive(Debug)]
@@ -138,17 +144,26 @@ impl SubjectReadBatcher {
     ) -> Vec<BatchedSubjectReadOutcome> {
         let count = reads.len();
         let began = Instant::now();
+        let was_suspect = self.lock().is_suspect;
         let mut client =
             OperationLogClient::new(connection.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         match client.read_many(ReadManyRequest { reads }).await {
-            Ok(response) if response.get_ref().outcomes.len() == count => response
-                .into_inner()
-                .outcomes
-                .into_iter()
-                .map(Into::into)
-                .collect(),
+            Ok(response) if response.get_ref().outcomes.len() == count => {
+                self.lock().is_suspect = false;
+                response
+                    .into_inner()
+                    .outcomes
+                    .into_iter()
+                    .map(Into::into)
+                    .collect()
+            }
             Err(status) if would_fail_read_too(&status, began.elapsed()) => {
                 vec![BatchedSubjectReadOutcome::Failed(status); count]
+            }
+            // A reset of the connection behind a proxy looks like a missing route. Only the route fails the next call too.
+            Err(status) if is_transient(status.code()) && !was_suspect => {
+                self.lock().is_suspect = true;
+                vec![BatchedSubjectReadOutcome::NeedsStream; count]
             }
             _ => {
                 self.lock().unsupported_until = Some(Instant::now() + RETRY_INTERVAL);

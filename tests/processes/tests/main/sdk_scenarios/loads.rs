@@ -21,6 +21,7 @@ pub(super) async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
     let stage = new_client();
     shared_calls(&stage).await;
     Box::pin(call_without_a_response(&stage)).await;
+    connection_resets(&stage).await;
     for rejection in [
         Status::unimplemented("an older node or replicator"),
         error::status(
@@ -28,10 +29,10 @@ pub(super) async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
             reason::FORBIDDEN,
             "an older node with access rules",
         ),
-        Status::unavailable("a proxy without a route"),
     ] {
-        missing_call(&new_client(), rejection).await;
+        missing_call(&new_client(), rejection, &[1]).await;
     }
+    missing_call(&stage, Status::unavailable("a proxy without a route"), &[1, 1]).await;
 }
 
 fn load(subject: &str) -> Value {
@@ -114,12 +115,22 @@ async fn call_without_a_response(stage: &SdkScenarioFixture) {
     assert_eq!(indexes(&later), [1, 2]);
 }
 
-async fn missing_call(stage: &SdkScenarioFixture, rejection: Status) {
+async fn connection_resets(stage: &SdkScenarioFixture) {
+    begin(stage, "loads still use ReadMany after a reset");
+    commit(stage, "s");
+    for is_reset in [true, false, true, false] {
+        stage.cluster.state().read_many_rejection = is_reset.then(|| Status::unavailable("connection reset"));
+        assert_eq!(indexes(&stage.call(load("s")).await), [1]);
+    }
+    assert_eq!(*stage.cluster.load_batches.borrow(), [1; 4]);
+}
+
+async fn missing_call(stage: &SdkScenarioFixture, rejection: Status, batches: &[usize]) {
     begin(stage, &format!("loads use Read after {rejection}"));
     commit(stage, "s");
     stage.cluster.state().read_many_rejection = Some(rejection);
     for _ in 0..3 {
         assert_eq!(indexes(&stage.call(load("s")).await), [1]);
     }
-    assert_eq!(*stage.cluster.load_batches.borrow(), [1]);
+    assert_eq!(*stage.cluster.load_batches.borrow(), batches);
 }
