@@ -7,8 +7,9 @@ use futures::future::join_all;
 use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process::TestProcess;
+use processes::wait::eventually;
 use raftlog_net::listener::raise_descriptor_limit;
-use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
+use raftlog_proto::v1::{Role, SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
 use rustix::process::Signal;
 use test_support::requirements;
 use tokio::sync::mpsc;
@@ -68,6 +69,40 @@ async fn streams_wait_for_their_turn_and_propose_each_operation_once() {
     );
     // The clients offer 312 MiB.
     assert_growth(cluster.node(1).process(), before, 200);
+}
+
+#[test_support::test]
+#[ignore = "long test of a rare fault"]
+async fn streams_that_wait_for_a_slow_commit_do_not_block_their_connection() {
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("10s..12s", "100ms").of(2)).await;
+    let leader = cluster.leader().await;
+    cluster.node(3 - leader).process().signal(Signal::STOP);
+    let mut client = api::operations(cluster.address(leader));
+    let operation = Bytes::from(vec![b'x'; 512 << 10]);
+    // So few streams all get credit, and wait only for the commit.
+    let mut streams = Vec::new();
+    for _ in 0..16 {
+        let message = |number| SubmitStreamRequest {
+            header: (number == 0).then(SubmitStreamHeader::default),
+            operations: vec![operation.clone()],
+            ..Default::default()
+        };
+        let messages: Vec<_> = (0..16).map(message).collect();
+        streams.push(client.submit_stream(tokio_stream::iter(messages)).await.unwrap());
+    }
+    eventually("the streams to reach their limit", async || {
+        let bytes = metric(&cluster, leader, "raftlog_node_requests_in_flight_bytes").await;
+        (bytes >= 7 << 20).then_some(()).ok_or(format!("{bytes} bytes"))
+    })
+    .await;
+    let too_long = SubmitClientRequestRequest {
+        operation: vec![b'x'; 3 << 20].into(),
+        ..Default::default()
+    };
+    let rejection = client.submit_client_request(too_long).await.unwrap_err();
+    assert_eq!(rejection.code(), Code::InvalidArgument, "{rejection}");
+    // The streams end only when the leader steps down.
+    assert_eq!(cluster.status(leader).await.unwrap().role(), Role::Leader);
 }
 
 #[test_support::test]

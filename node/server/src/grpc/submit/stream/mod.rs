@@ -304,7 +304,8 @@ impl LeaderAppendStreamHandler<'_> {
     ) -> Result<(), Status> {
         let mut next = Some(first);
         while let Some((request, credit)) = next {
-            self.submit(request, credit, &mut requests, &answers).await?;
+            let submitted = self.submit(request, credit, &mut requests, &answers);
+            wait_without_reading(self.demand.as_deref(), submitted).await?;
             let free = self.window.acquire_many(FREE_BEFORE_READ);
             drop(wait_without_reading(self.demand.as_deref(), free).await);
             next = later.try_next().await?;
