@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
+use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use crate::compression;
@@ -100,6 +101,28 @@ pub struct BlockOperationIter {
     records: Bytes,
     records_left: usize,
     previous: ChunkDeltaEncodingBase,
+}
+
+impl BlockOperationIter {
+    /// The next operation or hole that ends at `first` or later. This is faster than taking those before it.
+    pub fn next_from(&mut self, first: OperationIndex) -> Option<Result<LogOperation, ChunkCorruption>> {
+        // The last record is never skipped, because `next` checks the end of the block there.
+        let first_built = first.min(self.block.last.index);
+        loop {
+            if first_built.since(self.previous.position.index) > 1
+                && self.records_left > 1
+                && let Some(length) = self.previous.skip(&self.records)
+            {
+                self.records.advance(length);
+                self.records_left -= 1;
+                continue;
+            }
+            match self.next()? {
+                Ok(operation) if operation.index < first => {}
+                wanted => return Some(wanted),
+            }
+        }
+    }
 }
 
 impl Iterator for BlockOperationIter {

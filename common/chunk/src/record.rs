@@ -20,9 +20,10 @@
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_application::attributes::{
-    ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, OperationAttributes, SUBMITTER_BYTES_MAX, SubmitterIdentity,
+    ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, OperationAttributes, SUBMITTER_BYTES_MAX,
+    SubmitterIdentity, attributes_hash,
 };
-use raftlog_application::entry::OPERATION_BYTES_MAX;
+use raftlog_application::entry::{OPERATION_BYTES_MAX, running_hash};
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::erasure::TOMBSTONE_DATA;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
@@ -132,6 +133,41 @@ impl ChunkDeltaEncodingBase {
         }
         self.advance(&operation);
         Ok(operation)
+    }
+
+    /// Passes a record without building its operation, and returns its length. Only the hashes are computed, which later records continue.
+    ///
+    /// Returns `None` and changes nothing unless the record is of the common kind: it has data, a subject, and the previous submitter.
+    pub(crate) fn skip(&mut self, records: &[u8]) -> Option<usize> {
+        let mut rest = records;
+        if decode_varint(&mut rest).ok()? != HAS_ATTRIBUTES {
+            return None;
+        }
+        let term = Term(self.position.term.0.wrapping_add(decode_varint(&mut rest).ok()?));
+        let time = UnixMicros(
+            self.attributes
+                .time
+                .0
+                .wrapping_add(decode_varint(&mut rest).ok()?),
+        );
+        let flags = decode_varint(&mut rest).ok()?;
+        if flags & !CONTINUES != HAS_ENVELOPE {
+            return None;
+        }
+        let envelope = borrow_bytes(&mut rest)?;
+        let data = borrow_bytes(&mut rest)?;
+        let continues = flags & CONTINUES != 0;
+        let previous = self.position;
+        let index = previous.index + 1;
+        let submitter = &self.attributes.submitter;
+        self.position = OperationPosition {
+            index,
+            term,
+            running_hash: running_hash(previous.running_hash, index, term, data),
+            attributes_hash: attributes_hash(previous.attributes_hash, time, continues, submitter, envelope),
+        };
+        self.attributes.time = time;
+        Some(records.len() - rest.len())
     }
 
     fn put_hole(&mut self, hole: &LogOperation, out: &mut Vec<u8>) {
@@ -245,6 +281,11 @@ pub fn get_bytes(from: &mut Bytes) -> Result<Bytes, ChunkRecordError> {
         return Err(ChunkRecordError::Truncated);
     }
     Ok(from.split_to(length))
+}
+
+fn borrow_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(decode_varint(from).ok()?).ok()?;
+    from.split_off(..length)
 }
 
 /// Takes a varint.

@@ -71,7 +71,8 @@ fn head_page_and_block_lead_to_an_operation() {
             .find(|block| block.last.index >= wanted.index)
             .unwrap();
         let mut operations = block.decompress(bytes.slice(block.extent())).unwrap();
-        assert!(operations.any(|operation| operation.as_ref() == Ok(wanted)));
+        assert_eq!(operations.next_from(wanted.index), Some(Ok(wanted.clone())));
+        assert_eq!(operations.next_from(OperationIndex::MAX), None);
     }
 }
 

@@ -119,12 +119,10 @@ fn operations_for(
     let mut weight = 0;
     for block in blocks {
         let length = block.extent().len().min(stored.len());
-        for operation in block.decompress(stored.split_to(length))? {
+        let mut records = block.decompress(stored.split_to(length))?;
+        while let Some(operation) = records.next_from(read.first) {
             let operation = operation?;
             let index = operation.index;
-            if index < read.first {
-                continue;
-            }
             weight += operation.weight();
             if weight <= read.bytes_max || operations.is_empty() {
                 operations.push(operation);
