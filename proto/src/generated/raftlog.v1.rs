@@ -48,7 +48,7 @@ pub enum ErrorReason {
     /// No majority of the new voters responds to the leader. Nothing was changed.
     WouldLoseQuorum = 20,
     /// The requested operations are no longer in the log, and first_index in the metadata is the first index that still is. Or they are
-    /// not committed or not executed yet.
+    /// not committed or not executed yet. Or they have expired, up to expired_through in the metadata.
     OutOfRange = 21,
     /// The operations of this cluster differ from those that were read with a resume token.
     OtherPast = 22,
@@ -854,6 +854,87 @@ pub struct NodeStatus {
     /// Absent if the member drops old operations, and from old versions, which have their history in the node's log.
     #[prost(message, optional, tag = "54")]
     pub history: ::core::option::Option<HistoryStatus>,
+    /// Absent while the features of level 6 may be used, and from old versions.
+    #[prost(message, optional, tag = "70")]
+    pub feature_gate: ::core::option::Option<FeatureGateStatus>,
+    /// Absent if the node has no --expire and knows of no cutoff, and from old versions.
+    #[prost(message, optional, tag = "60")]
+    pub expiry: ::core::option::Option<ExpiryStatus>,
+}
+/// Expiry by prefix. The leader's rules apply, so other members report only configured_rules and grace_milliseconds.
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExpiryStatus {
+    /// The values of this node's --expire and --expire-grace.
+    #[prost(string, repeated, tag = "1")]
+    pub configured_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub grace_milliseconds: u64,
+    /// Why the leader applies no rule now; absent if it does.
+    #[prost(message, optional, tag = "3")]
+    pub obstacle: ::core::option::Option<ExpiryObstacle>,
+    /// Each prefix that has a rule or a cutoff, in ascending order. Empty while the leader's replicator has not reported.
+    #[prost(message, repeated, tag = "4")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixExpiry>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExpiryObstacle {
+    /// Later versions may add kinds.
+    #[prost(enumeration = "ExpiryObstacleKind", tag = "1")]
+    pub kind: i32,
+    /// One line, for people, which says what to do. Its wording may change.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+/// The expiry of one prefix, as the leader last examined it. Times are those of the log, as Unix time in microseconds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixExpiry {
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    /// Later versions may add states.
+    #[prost(enumeration = "PrefixExpiryState", tag = "2")]
+    pub state: i32,
+    /// The rule as the value of --expire, and its ages. Empty and 0 for a retired prefix.
+    #[prost(string, tag = "3")]
+    pub rule: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub after_milliseconds: u64,
+    #[prost(uint64, optional, tag = "5")]
+    pub at_latest_milliseconds: ::core::option::Option<u64>,
+    /// The cutoff: the index of the last expired operation; 0 if none has expired.
+    #[prost(uint64, tag = "6")]
+    pub expired_through: u64,
+    /// The operations that have expired since the prefix got its rule.
+    #[prost(uint64, tag = "7")]
+    pub expired_operations: u64,
+    /// The bytes by which expiry of this prefix has shrunk the chunks of the leader's replicator.
+    #[prost(uint64, tag = "8")]
+    pub freed_bytes: u64,
+    /// The earliest time at which the cutoff moves again. During a grace period, that is its end.
+    #[prost(uint64, tag = "9")]
+    pub next_time_micros: u64,
+    /// The kept operations that will be old enough at that time. Absent until they are counted.
+    #[prost(uint64, optional, tag = "10")]
+    pub next_operations: ::core::option::Option<u64>,
+    /// Absent unless a consumer keeps operations that are old enough from expiring.
+    #[prost(message, optional, tag = "11")]
+    pub hold: ::core::option::Option<ExpiryHold>,
+    /// The operations that the second age has taken before a consumer had finished them, since this leader began to serve consumers. An
+    /// operation counts once for each such consumer.
+    #[prost(uint64, tag = "12")]
+    pub unfinished_operations: u64,
+}
+/// The consumer that holds a cutoff back the most.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExpiryHold {
+    #[prost(string, tag = "1")]
+    pub consumer: ::prost::alloc::string::String,
+    /// The oldest operation that it keeps from expiring. Clients that may read this operation get its subject that way.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// How long ago that operation reached the age of the rule.
+    #[prost(uint64, tag = "3")]
+    pub held_milliseconds: u64,
 }
 /// The history of a member that keeps all operations.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -926,6 +1007,16 @@ pub struct NotReadyReason {
     /// One line, for people. Its wording may change.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
+}
+/// The features of level 6 wait for that level, or for an old archiver.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeatureGateStatus {
+    /// One line, for people, about the old archiver. Empty below feature level 6. Only the leader knows of all archivers.
+    #[prost(string, tag = "1")]
+    pub old_archiver: ::prost::alloc::string::String,
+    /// The flags of this node and its replicator that have no effect meanwhile.
+    #[prost(string, repeated, tag = "2")]
+    pub waiting_flags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FeatureLevelWait {
@@ -1099,6 +1190,88 @@ impl Role {
             "ROLE_CANDIDATE" => Some(Self::Candidate),
             "ROLE_LEADER" => Some(Self::Leader),
             "ROLE_LEARNER" => Some(Self::Learner),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ExpiryObstacleKind {
+    Unspecified = 0,
+    /// The cluster is below feature level 6.
+    FeatureLevel = 1,
+    /// A member lacks --retain-all, or has an executor.
+    NoEventStore = 2,
+    /// An archiver that does not support feature level 6 has called recently.
+    OldArchiver = 3,
+    /// The leader's replicator is not connected, or has not reported yet.
+    NoReplicator = 4,
+}
+impl ExpiryObstacleKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "EXPIRY_OBSTACLE_KIND_UNSPECIFIED",
+            Self::FeatureLevel => "EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL",
+            Self::NoEventStore => "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE",
+            Self::OldArchiver => "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER",
+            Self::NoReplicator => "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EXPIRY_OBSTACLE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL" => Some(Self::FeatureLevel),
+            "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE" => Some(Self::NoEventStore),
+            "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER" => Some(Self::OldArchiver),
+            "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR" => Some(Self::NoReplicator),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PrefixExpiryState {
+    /// The rule is not in the log yet, or ExpiryStatus has an obstacle.
+    Unspecified = 0,
+    /// The rule is new or shorter, and acts at next_time_micros.
+    Announced = 1,
+    /// The rule is not new, but waits until next_time_micros, because the leader has started recently or the time of the log has jumped.
+    Waiting = 2,
+    Active = 3,
+    /// The prefix has no rule any more. Its cutoff stays.
+    Retired = 4,
+    /// The rule cannot act, because 256 other prefixes have cutoffs.
+    TooManyPrefixes = 5,
+}
+impl PrefixExpiryState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PREFIX_EXPIRY_STATE_UNSPECIFIED",
+            Self::Announced => "PREFIX_EXPIRY_STATE_ANNOUNCED",
+            Self::Waiting => "PREFIX_EXPIRY_STATE_WAITING",
+            Self::Active => "PREFIX_EXPIRY_STATE_ACTIVE",
+            Self::Retired => "PREFIX_EXPIRY_STATE_RETIRED",
+            Self::TooManyPrefixes => "PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PREFIX_EXPIRY_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "PREFIX_EXPIRY_STATE_ANNOUNCED" => Some(Self::Announced),
+            "PREFIX_EXPIRY_STATE_WAITING" => Some(Self::Waiting),
+            "PREFIX_EXPIRY_STATE_ACTIVE" => Some(Self::Active),
+            "PREFIX_EXPIRY_STATE_RETIRED" => Some(Self::Retired),
+            "PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES" => Some(Self::TooManyPrefixes),
             _ => None,
         }
     }
@@ -2444,6 +2617,10 @@ pub struct LoggedOperation {
     /// original, so the hashes cannot be computed from it.
     #[prost(bool, tag = "12")]
     pub erased: bool,
+    /// Only in a watch with with_holes. If not 0, this is a hole: it stands for this many consecutive expired operations, which end at index.
+    /// It has the term, time, hashes and submission_continues of the last of them, and nothing else.
+    #[prost(uint64, tag = "13")]
+    pub expired_operations: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -2471,6 +2648,10 @@ pub struct WatchRequest {
     /// The caller archives the log, and may take one of the places that are reserved for archivers.
     #[prost(bool, tag = "6")]
     pub archiver: bool,
+    /// The highest feature level that the archiver supports. Below 6, its call holds back the first use of a feature of level 6 for 48 hours.
+    /// After that first use, it fails with FEATURE_UNAVAILABLE.
+    #[prost(uint32, tag = "20")]
+    pub feature_level_max: u32,
     /// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
     /// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
     #[prost(string, repeated, tag = "7")]
@@ -2481,6 +2662,14 @@ pub struct WatchRequest {
     /// resume_token is set.
     #[prost(uint64, tag = "9")]
     pub since_micros: u64,
+    /// As in ReadRequest.
+    #[prost(bool, tag = "11")]
+    pub skip_expired: bool,
+    #[prost(uint64, optional, tag = "12")]
+    pub expired_through: ::core::option::Option<u64>,
+    /// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
+    #[prost(bool, tag = "13")]
+    pub with_holes: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
@@ -2506,6 +2695,15 @@ pub struct WatchResponse {
     /// No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale.
     #[prost(bool, tag = "7")]
     pub awaits_leader: bool,
+    /// As in ReadResponse.
+    #[prost(uint64, tag = "8")]
+    pub expired_through: u64,
+    /// In a message with holes: the last expired operation of each prefix. These cutoffs cover all holes of the message.
+    #[prost(map = "string, uint64", tag = "9")]
+    pub cutoffs: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// Rises whenever more operations expire. A cache of earlier messages is outdated then.
+    #[prost(uint64, tag = "10")]
+    pub expiry_generation: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -2534,6 +2732,13 @@ pub struct ReadRequest {
     /// next operation. 0: no time. Nodes and replicators of version 0.2.0 ignore it: reject a response without since_index.
     #[prost(uint64, tag = "8")]
     pub since_micros: u64,
+    /// Pass over all expired operations, also over those that expire during the call.
+    #[prost(bool, tag = "9")]
+    pub skip_expired: bool,
+    /// To continue an earlier call: expired_through of its first response, even if that is 0. The call passes over operations that have
+    /// expired up to this index, and fails if it could select a later one that has expired.
+    #[prost(uint64, optional, tag = "10")]
+    pub expired_through: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -2548,6 +2753,10 @@ pub struct ReadResponse {
     /// With since_micros: the index at which the call has begun, which is at least 1. Such a call has at least one message. Otherwise 0.
     #[prost(uint64, tag = "4")]
     pub since_index: u64,
+    /// If not 0, the result may lack operations up to this index, because they have expired. The indexes of a call without a filter then have
+    /// gaps, and a submission may be incomplete. Only with skip_expired can it rise after the first message.
+    #[prost(uint64, tag = "5")]
+    pub expired_through: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadManyRequest {
@@ -2752,6 +2961,10 @@ pub mod operation_log_client {
     /// allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     /// google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     /// so that its next operation is dropped, ends in the same way.
+    ///
+    /// No call returns expired operations (--expire). A call with a filter that starts at the beginning, or has last, gets the operations that
+    /// are kept, and expired_through says that others may be missing. Any other call that could select an expired operation fails with
+    /// OUT_OF_RANGE, unless it has skip_expired; the metadata then have expired_through, and no first_index.
     ///
     /// A replicator serves up to --watchers-max watches at a time (4,096 by default), and reserves further places for calls that end by
     /// themselves. A call without a place fails with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try another replicator.
@@ -3039,6 +3252,10 @@ pub mod operation_log_server {
     /// allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     /// google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     /// so that its next operation is dropped, ends in the same way.
+    ///
+    /// No call returns expired operations (--expire). A call with a filter that starts at the beginning, or has last, gets the operations that
+    /// are kept, and expired_through says that others may be missing. Any other call that could select an expired operation fails with
+    /// OUT_OF_RANGE, unless it has skip_expired; the metadata then have expired_through, and no first_index.
     ///
     /// A replicator serves up to --watchers-max watches at a time (4,096 by default), and reserves further places for calls that end by
     /// themselves. A call without a place fails with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try another replicator.
@@ -3726,6 +3943,16 @@ pub struct ConsumerSettings {
     /// ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
     #[prost(uint64, optional, tag = "10")]
     pub delay_milliseconds: ::core::option::Option<u64>,
+    /// The limits for all workers together. They need feature level 6. Version 0.4.0 ignores them, so a worker must not pull unless the
+    /// response to its declaration repeats its limits.
+    ///
+    /// Maximum number of leases that run at a time. 0, the default: no limit.
+    #[prost(uint32, optional, tag = "11")]
+    pub max_leases: ::core::option::Option<u32>,
+    /// Maximum number of operations that are leased in a second, minute or hour, retries included: "100/s", "30/m" or "1000/h". Each lease
+    /// then has one operation. "0/s", the default: no limit. A response has the text that was declared, except that no limit is always "0/s".
+    #[prost(string, optional, tag = "12")]
+    pub max_rate: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
 /// any: all operations whose subject does not begin with $.
@@ -3798,6 +4025,13 @@ pub struct SubjectProgress {
     /// No member keeps the operations from the index on, so it is unknown whether the subject has any there.
     #[prost(bool, tag = "7")]
     pub out_of_range: bool,
+    /// These three mean the same as in Queue.
+    #[prost(bool, tag = "8")]
+    pub postponed: bool,
+    #[prost(uint32, tag = "9")]
+    pub postponements: u32,
+    #[prost(uint64, tag = "10")]
+    pub next_attempt_time_micros: u64,
 }
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ConsumerStatus {
@@ -3808,7 +4042,7 @@ pub struct ConsumerStatus {
     #[prost(uint64, optional, tag = "2")]
     pub pending: ::core::option::Option<u64>,
     /// The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3.
-    /// With a delay, it is the time at which the operation became due.
+    /// With a delay, it is the time at which the operation became due. A postponed queue counts only from the end of its wait.
     #[prost(uint64, tag = "3")]
     pub oldest_pending_index: u64,
     #[prost(uint64, tag = "4")]
@@ -3840,11 +4074,11 @@ pub struct ConsumerStatus {
     /// Otherwise 0, and from version 0.3.0.
     #[prost(uint64, tag = "14")]
     pub next_kept_index: u64,
-    /// Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
-    /// 0 while the consumer is paused.
+    /// Like pending, without the operations of parked queues. 0 while the consumer is paused.
     #[prost(uint64, optional, tag = "15")]
     pub pending_unparked: ::core::option::Option<u64>,
-    /// Number of failing queues: those that are not parked, and have attempts, an error or waits_for.
+    /// Number of failing queues: those that are not parked, and have attempts, an error or waits_for. A queue is not failing after a
+    /// postponement, or after a NACK with a delay and without an error.
     #[prost(uint32, tag = "16")]
     pub failing: u32,
     /// Number of ready queues that none of the present workers has in its filter.
@@ -3866,6 +4100,29 @@ pub struct ConsumerStatus {
     /// The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk.
     #[prost(bool, tag = "23")]
     pub chunk_damaged: bool,
+    /// The limit that holds operations back, so that more workers would not help.
+    #[prost(enumeration = "ConsumerLimit", tag = "24")]
+    pub limited_by: i32,
+    /// The figure for autoscalers: like pending_unparked, without the operations of postponed queues, and at most as many as the limits let
+    /// workers handle at a time.
+    #[prost(uint64, optional, tag = "25")]
+    pub pending_runnable: ::core::option::Option<u64>,
+    /// Number of waiting queues that are postponed.
+    #[prost(uint32, tag = "26")]
+    pub postponed: u32,
+    /// The oldest operation of the queues whose last lease was postponed, and its time. Both are 0 if there is none.
+    #[prost(uint64, tag = "27")]
+    pub oldest_postponed_index: u64,
+    #[prost(uint64, tag = "28")]
+    pub oldest_postponed_time_micros: u64,
+    /// The places in the pool of open queues that this consumer takes beyond its share, that all consumers take, and that there are. A queue
+    /// takes one place, or one for every 64 bytes of a longer subject. A consumer may take four fifths. The size is 0 while the pool is closed.
+    #[prost(uint32, tag = "40")]
+    pub pooled_queues: u32,
+    #[prost(uint32, tag = "41")]
+    pub pool_used: u32,
+    #[prost(uint32, tag = "42")]
+    pub pool_size: u32,
 }
 /// Why the work of a consumer may not get done.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3974,6 +4231,9 @@ pub struct PullResponse {
     /// These leases expire after this time, unless they are extended. An extension never gives them less, even if the setting changes.
     #[prost(uint64, tag = "2")]
     pub lease_timeout_milliseconds: u64,
+    /// The consumer has max_leases or max_rate. The worker must then ask only for the leases that it can begin at once.
+    #[prost(bool, tag = "3")]
+    pub limited: bool,
 }
 /// The next operations of one queue. The ID of an operation, for deduplication, is its index, a hyphen and its time_micros.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3988,6 +4248,9 @@ pub struct Lease {
     pub attempt: u32,
     #[prost(message, repeated, tag = "4")]
     pub operations: ::prost::alloc::vec::Vec<LoggedOperation>,
+    /// The number of postponements since the queue last made progress or was retried.
+    #[prost(uint32, tag = "5")]
+    pub postponements: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AcknowledgeRequest {
@@ -4013,6 +4276,10 @@ pub struct Acknowledgement {
     /// then shows without counting an attempt.
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+    /// Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted. Version 0.4.0 and feature
+    /// levels below 6 ignore it, so also set delay_milliseconds to this or to 1 hour, whichever is less.
+    #[prost(uint64, optional, tag = "6")]
+    pub postpone_milliseconds: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcknowledgeResponse {
@@ -4020,6 +4287,9 @@ pub struct AcknowledgeResponse {
     /// effect.
     #[prost(string, repeated, tag = "1")]
     pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The request has postponements, and the cluster has taken them as such. Otherwise each has counted as a failed attempt.
+    #[prost(bool, tag = "2")]
+    pub postponed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListQueuesRequest {
@@ -4075,6 +4345,15 @@ pub struct Queue {
     /// Its leases have expired at least twice in a row, so its operation may be what kills workers.
     #[prost(bool, tag = "10")]
     pub suspect: bool,
+    /// The queue waits because a worker has postponed it.
+    #[prost(bool, tag = "11")]
+    pub postponed: bool,
+    /// As in Lease.
+    #[prost(uint32, tag = "12")]
+    pub postponements: u32,
+    /// Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0, and from version 0.4.0.
+    #[prost(uint64, tag = "13")]
+    pub next_attempt_time_micros: u64,
 }
 /// Either subjects or all is set.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4245,6 +4524,36 @@ impl SubjectState {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum ConsumerLimit {
+    /// No limit holds operations back.
+    Unspecified = 0,
+    MaxLeases = 1,
+    MaxRate = 2,
+}
+impl ConsumerLimit {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CONSUMER_LIMIT_UNSPECIFIED",
+            Self::MaxLeases => "CONSUMER_LIMIT_MAX_LEASES",
+            Self::MaxRate => "CONSUMER_LIMIT_MAX_RATE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONSUMER_LIMIT_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONSUMER_LIMIT_MAX_LEASES" => Some(Self::MaxLeases),
+            "CONSUMER_LIMIT_MAX_RATE" => Some(Self::MaxRate),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum ConsumerStall {
     /// The consumer is not stalled.
     Unspecified = 0,
@@ -4321,7 +4630,7 @@ pub enum QueueState {
     Unspecified = 0,
     Ready = 1,
     Leased = 2,
-    /// It waits for the end of its backoff, or for operations that are gone.
+    /// It waits for the end of its backoff or postponement, or for operations that are gone.
     Waiting = 3,
     Parked = 4,
 }
@@ -5621,6 +5930,9 @@ pub struct EraseResponse {
     /// No later operation is selected. With before_micros, it may be below the value in the request.
     #[prost(uint64, tag = "3")]
     pub through: u64,
+    /// The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches.
+    #[prost(bool, tag = "4")]
+    pub covers_expired: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetErasureRequest {
@@ -6147,7 +6459,7 @@ pub mod history_question {
         Erasure(super::GetErasureRequest),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryAnswer {
     /// Absent: it cannot be told now.
     #[prost(oneof = "history_answer::Outcome", tags = "1, 2")]
@@ -6156,7 +6468,7 @@ pub struct HistoryAnswer {
 /// Nested message and enum types in `HistoryAnswer`.
 pub mod history_answer {
     /// Absent: it cannot be told now.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Part(super::HistoryPart),
@@ -6165,7 +6477,7 @@ pub mod history_answer {
         FirstIndex(u64),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryPart {
     /// The answer covers the range up to here.
     #[prost(uint64, tag = "1")]
@@ -6185,7 +6497,7 @@ pub struct HistoryPart {
     pub erasure: ::core::option::Option<MemberErasure>,
 }
 /// Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CopiedOperations {
     #[prost(uint64, tag = "1")]
     pub first_index: u64,
@@ -6203,6 +6515,10 @@ pub struct CopiedOperations {
     /// The source knows that none of its chunks is from before an erasure. Otherwise the receiver applies all erasures again.
     #[prost(bool, tag = "6")]
     pub audited: bool,
+    /// If the records have holes, the cutoffs that they obey: the last expired index for each prefix. A last hole may end after the range
+    /// that was asked for.
+    #[prost(map = "string, uint64", tag = "7")]
+    pub cutoffs: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnHistoryRequest {
@@ -6212,7 +6528,7 @@ pub struct ReadOwnHistoryRequest {
     #[prost(message, optional, tag = "2")]
     pub question: ::core::option::Option<HistoryQuestion>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeliverHistoryRequest {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
@@ -6375,12 +6691,15 @@ pub struct LookUpSubjectsResponse {
     pub first_index: u64,
     #[prost(uint64, tag = "3")]
     pub searched_through: u64,
+    /// For each condition, the cutoff of its subject, or 0. Empty if nothing has expired.
+    #[prost(uint64, repeated, tag = "4")]
+    pub expired_through: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 30"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -6420,6 +6739,9 @@ pub mod replicate_log_request {
         SealHistory(super::SealHistory),
         #[prost(message, tag = "24")]
         Copied(super::CopiedOperations),
+        /// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
+        #[prost(bool, tag = "30")]
+        RejectOldArchivers(bool),
     }
 }
 /// The first message of the stream.
@@ -6657,7 +6979,7 @@ pub struct ParkingReport {
 /// Lets the leader's replicator serve consumers, from feature level 4 on. An epoch lasts from begin until end, or the end of the stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersControl {
-    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7, 9, 8")]
     pub event: ::core::option::Option<consumers_control::Event>,
 }
 /// Nested message and enum types in `ConsumersControl`.
@@ -6685,6 +7007,12 @@ pub mod consumers_control {
         /// comes before begin, or when the level is raised, and then every few seconds.
         #[prost(uint64, tag = "7")]
         LogTimeMicros(u64),
+        /// Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet.
+        #[prost(message, tag = "9")]
+        ReviewExpiry(super::ExpiryReviewRequest),
+        /// Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes.
+        #[prost(uint64, tag = "8")]
+        OpenGateLogTimeMicros(u64),
     }
 }
 /// What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
@@ -6699,6 +7027,38 @@ pub struct ConsumersCheckpoint {
     /// The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked.
     #[prost(bool, tag = "3")]
     pub last: bool,
+    /// Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub expiry: ::prost::bytes::Bytes,
+}
+/// The leader asks its replicator to announce these rules, and to propose the cutoffs that are due.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExpiryReviewRequest {
+    /// As values of --expire.
+    #[prost(string, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub grace_micros: u64,
+    /// The time of the log, as Unix time in microseconds.
+    #[prost(uint64, tag = "3")]
+    pub time_micros: u64,
+    /// No cutoff moves for this long, because the node has started recently or the time of the log has jumped.
+    #[prost(uint64, tag = "4")]
+    pub wait_micros: u64,
+    #[prost(uint64, tag = "5")]
+    pub commit_index: u64,
+    /// The node would append no $expire operation now.
+    #[prost(bool, tag = "6")]
+    pub blocked: bool,
+}
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExpiryReviewResponse {
+    /// The node ignores the responses of earlier epochs.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixExpiry>,
 }
 /// The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
 /// them. A later request replaces an earlier request. Sent only after a Progress with last_output.
@@ -6725,7 +7085,7 @@ pub struct EmittedOutputs {
 pub struct ReplicateLogResponse {
     #[prost(
         oneof = "replicate_log_response::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22, 23, 24"
     )]
     pub message: ::core::option::Option<replicate_log_response::Message>,
 }
@@ -6755,7 +7115,24 @@ pub mod replicate_log_response {
         History(super::HistoryRequest),
         #[prost(message, tag = "22")]
         Outputs(super::EmittedOutputs),
+        #[prost(message, tag = "23")]
+        Expiry(super::ExpiryReviewResponse),
+        /// Only if the request headers of the stream contain raftlog-archiver-calls.
+        #[prost(message, tag = "24")]
+        ArchiverCall(super::ArchiverCall),
     }
+}
+/// The latest call of an archiver that a process knows of.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiverCall {
+    /// The archiver does not support feature level 6.
+    #[prost(bool, tag = "1")]
+    pub old: bool,
+    /// Tells people which archiver it is. At most 256 bytes.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub age_milliseconds: u64,
 }
 /// The answer to ResultsWanted. At most 1 MiB in total, unless a single result is longer.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7893,6 +8270,15 @@ pub mod replicator_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportArchiverRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<Header>,
+    #[prost(message, optional, tag = "2")]
+    pub call: ::core::option::Option<ArchiverCall>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportArchiverResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadResultsRequest {
     #[prost(message, optional, tag = "1")]
@@ -8578,6 +8964,31 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("raftlog.v1.Raft", "ForwardQuery"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
+        pub async fn report_archiver(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportArchiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportArchiverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Raft/ReportArchiver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Raft", "ReportArchiver"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -8683,6 +9094,17 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::ForwardQueryRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
+        async fn report_archiver(
+            &self,
+            request: tonic::Request<super::ReportArchiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportArchiverResponse>,
+            tonic::Status,
+        > {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
@@ -9163,6 +9585,51 @@ pub mod raft_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Raft/ReportArchiver" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportArchiverSvc<T: Raft>(pub Arc<T>);
+                    impl<
+                        T: Raft,
+                    > tonic::server::UnaryService<super::ReportArchiverRequest>
+                    for ReportArchiverSvc<T> {
+                        type Response = super::ReportArchiverResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportArchiverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::report_archiver(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportArchiverSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -9225,12 +9692,22 @@ pub struct AcceptHistoryLossResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportConsumersRequest {
+    /// As in WatchRequest.
+    #[prost(uint32, tag = "20")]
+    pub feature_level_max: u32,
     /// If the table has this revision or an earlier one, the answer has no consumers.
     #[prost(uint64, optional, tag = "1")]
     pub known_revision: ::core::option::Option<u64>,
     /// Only consumers whose names come after this.
     #[prost(string, tag = "2")]
     pub after: ::prost::alloc::string::String,
+    /// The next_key of the previous page. If it is not empty, the page begins with the rest of the consumer that is named in after.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub next_key: ::prost::bytes::Bytes,
+    /// The revision of the first page, which the node keeps for a minute after each page. Without it, pages may have different revisions.
+    /// If the node no longer has it, the response is the first page of its current revision.
+    #[prost(uint64, optional, tag = "11")]
+    pub revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportConsumersResponse {
@@ -9242,10 +9719,14 @@ pub struct ExportConsumersResponse {
     /// The last operation that was committed with this table. No position is above it.
     #[prost(uint64, tag = "3")]
     pub commit_index: u64,
-    /// By name, up to 3 MiB in all. Each is a change of an empty table, in the encoding of the log.
+    /// By name, up to 3 MiB in all. They are consecutive changes of an empty table, in the encoding of the log. From feature level 6 on, a
+    /// consumer may have several.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub consumers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// Repeat the call with the last name as after. Each consumer is valid by itself, so pages may have different revisions.
+    /// Not empty if the last consumer continues on the next page.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub next_key: ::prost::bytes::Bytes,
+    /// Repeat the call with the last name as after, and with next_key and revision.
     #[prost(bool, tag = "5")]
     pub more: bool,
 }

@@ -138,10 +138,17 @@ func (x *AcceptHistoryLossResponse) GetFirstIndex() uint64 {
 
 type ExportConsumersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in WatchRequest.
+	FeatureLevelMax uint32 `protobuf:"varint,20,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
 	// If the table has this revision or an earlier one, the answer has no consumers.
 	KnownRevision *uint64 `protobuf:"varint,1,opt,name=known_revision,json=knownRevision,proto3,oneof" json:"known_revision,omitempty"`
 	// Only consumers whose names come after this.
-	After         string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	// The next_key of the previous page. If it is not empty, the page begins with the rest of the consumer that is named in after.
+	NextKey []byte `protobuf:"bytes,10,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`
+	// The revision of the first page, which the node keeps for a minute after each page. Without it, pages may have different revisions.
+	// If the node no longer has it, the response is the first page of its current revision.
+	Revision      *uint64 `protobuf:"varint,11,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,6 +183,13 @@ func (*ExportConsumersRequest) Descriptor() ([]byte, []int) {
 	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *ExportConsumersRequest) GetFeatureLevelMax() uint32 {
+	if x != nil {
+		return x.FeatureLevelMax
+	}
+	return 0
+}
+
 func (x *ExportConsumersRequest) GetKnownRevision() uint64 {
 	if x != nil && x.KnownRevision != nil {
 		return *x.KnownRevision
@@ -190,6 +204,20 @@ func (x *ExportConsumersRequest) GetAfter() string {
 	return ""
 }
 
+func (x *ExportConsumersRequest) GetNextKey() []byte {
+	if x != nil {
+		return x.NextKey
+	}
+	return nil
+}
+
+func (x *ExportConsumersRequest) GetRevision() uint64 {
+	if x != nil && x.Revision != nil {
+		return *x.Revision
+	}
+	return 0
+}
+
 type ExportConsumersResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -197,9 +225,12 @@ type ExportConsumersResponse struct {
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The last operation that was committed with this table. No position is above it.
 	CommitIndex uint64 `protobuf:"varint,3,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	// By name, up to 3 MiB in all. Each is a change of an empty table, in the encoding of the log.
+	// By name, up to 3 MiB in all. They are consecutive changes of an empty table, in the encoding of the log. From feature level 6 on, a
+	// consumer may have several.
 	Consumers [][]byte `protobuf:"bytes,4,rep,name=consumers,proto3" json:"consumers,omitempty"`
-	// Repeat the call with the last name as after. Each consumer is valid by itself, so pages may have different revisions.
+	// Not empty if the last consumer continues on the next page.
+	NextKey []byte `protobuf:"bytes,10,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`
+	// Repeat the call with the last name as after, and with next_key and revision.
 	More          bool `protobuf:"varint,5,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -259,6 +290,13 @@ func (x *ExportConsumersResponse) GetCommitIndex() uint64 {
 func (x *ExportConsumersResponse) GetConsumers() [][]byte {
 	if x != nil {
 		return x.Consumers
+	}
+	return nil
+}
+
+func (x *ExportConsumersResponse) GetNextKey() []byte {
+	if x != nil {
+		return x.NextKey
 	}
 	return nil
 }
@@ -1133,17 +1171,24 @@ const file_raftlog_v1_cluster_proto_rawDesc = "" +
 	"\x19AcceptHistoryLossResponse\x120\n" +
 	"\x14previous_first_index\x18\x01 \x01(\x04R\x12previousFirstIndex\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
-	"firstIndex\"m\n" +
+	"firstIndex\"\xe2\x01\n" +
 	"\x16ExportConsumersRequest\x12*\n" +
+	"\x11feature_level_max\x18\x14 \x01(\rR\x0ffeatureLevelMax\x12*\n" +
 	"\x0eknown_revision\x18\x01 \x01(\x04H\x00R\rknownRevision\x88\x01\x01\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\tR\x05afterB\x11\n" +
-	"\x0f_known_revision\"\xa9\x01\n" +
+	"\x05after\x18\x02 \x01(\tR\x05after\x12\x19\n" +
+	"\bnext_key\x18\n" +
+	" \x01(\fR\anextKey\x12\x1f\n" +
+	"\brevision\x18\v \x01(\x04H\x01R\brevision\x88\x01\x01B\x11\n" +
+	"\x0f_known_revisionB\v\n" +
+	"\t_revision\"\xc4\x01\n" +
 	"\x17ExportConsumersResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
 	"\fcommit_index\x18\x03 \x01(\x04R\vcommitIndex\x12\x1c\n" +
-	"\tconsumers\x18\x04 \x03(\fR\tconsumers\x12\x12\n" +
+	"\tconsumers\x18\x04 \x03(\fR\tconsumers\x12\x19\n" +
+	"\bnext_key\x18\n" +
+	" \x01(\fR\anextKey\x12\x12\n" +
 	"\x04more\x18\x05 \x01(\bR\x04more\"|\n" +
 	"\x10BootstrapRequest\x12\x1d\n" +
 	"\n" +

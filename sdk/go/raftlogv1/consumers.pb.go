@@ -139,6 +139,56 @@ func (SubjectState) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{1}
 }
 
+type ConsumerLimit int32
+
+const (
+	// No limit holds operations back.
+	ConsumerLimit_CONSUMER_LIMIT_UNSPECIFIED ConsumerLimit = 0
+	ConsumerLimit_CONSUMER_LIMIT_MAX_LEASES  ConsumerLimit = 1
+	ConsumerLimit_CONSUMER_LIMIT_MAX_RATE    ConsumerLimit = 2
+)
+
+// Enum value maps for ConsumerLimit.
+var (
+	ConsumerLimit_name = map[int32]string{
+		0: "CONSUMER_LIMIT_UNSPECIFIED",
+		1: "CONSUMER_LIMIT_MAX_LEASES",
+		2: "CONSUMER_LIMIT_MAX_RATE",
+	}
+	ConsumerLimit_value = map[string]int32{
+		"CONSUMER_LIMIT_UNSPECIFIED": 0,
+		"CONSUMER_LIMIT_MAX_LEASES":  1,
+		"CONSUMER_LIMIT_MAX_RATE":    2,
+	}
+)
+
+func (x ConsumerLimit) Enum() *ConsumerLimit {
+	p := new(ConsumerLimit)
+	*p = x
+	return p
+}
+
+func (x ConsumerLimit) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ConsumerLimit) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_consumers_proto_enumTypes[2].Descriptor()
+}
+
+func (ConsumerLimit) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_consumers_proto_enumTypes[2]
+}
+
+func (x ConsumerLimit) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ConsumerLimit.Descriptor instead.
+func (ConsumerLimit) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{2}
+}
+
 type ConsumerStall int32
 
 const (
@@ -175,11 +225,11 @@ func (x ConsumerStall) String() string {
 }
 
 func (ConsumerStall) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_consumers_proto_enumTypes[2].Descriptor()
+	return file_raftlog_v1_consumers_proto_enumTypes[3].Descriptor()
 }
 
 func (ConsumerStall) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_consumers_proto_enumTypes[2]
+	return &file_raftlog_v1_consumers_proto_enumTypes[3]
 }
 
 func (x ConsumerStall) Number() protoreflect.EnumNumber {
@@ -188,7 +238,7 @@ func (x ConsumerStall) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConsumerStall.Descriptor instead.
 func (ConsumerStall) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{3}
 }
 
 type LeaseAction int32
@@ -235,11 +285,11 @@ func (x LeaseAction) String() string {
 }
 
 func (LeaseAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_consumers_proto_enumTypes[3].Descriptor()
+	return file_raftlog_v1_consumers_proto_enumTypes[4].Descriptor()
 }
 
 func (LeaseAction) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_consumers_proto_enumTypes[3]
+	return &file_raftlog_v1_consumers_proto_enumTypes[4]
 }
 
 func (x LeaseAction) Number() protoreflect.EnumNumber {
@@ -248,7 +298,7 @@ func (x LeaseAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeaseAction.Descriptor instead.
 func (LeaseAction) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
 }
 
 type QueueState int32
@@ -257,7 +307,7 @@ const (
 	QueueState_QUEUE_STATE_UNSPECIFIED QueueState = 0
 	QueueState_QUEUE_STATE_READY       QueueState = 1
 	QueueState_QUEUE_STATE_LEASED      QueueState = 2
-	// It waits for the end of its backoff, or for operations that are gone.
+	// It waits for the end of its backoff or postponement, or for operations that are gone.
 	QueueState_QUEUE_STATE_WAITING QueueState = 3
 	QueueState_QUEUE_STATE_PARKED  QueueState = 4
 )
@@ -291,11 +341,11 @@ func (x QueueState) String() string {
 }
 
 func (QueueState) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_consumers_proto_enumTypes[4].Descriptor()
+	return file_raftlog_v1_consumers_proto_enumTypes[5].Descriptor()
 }
 
 func (QueueState) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_consumers_proto_enumTypes[4]
+	return &file_raftlog_v1_consumers_proto_enumTypes[5]
 }
 
 func (x QueueState) Number() protoreflect.EnumNumber {
@@ -304,7 +354,7 @@ func (x QueueState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueState.Descriptor instead.
 func (QueueState) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
 }
 
 // In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields are present.
@@ -331,8 +381,16 @@ type ConsumerSettings struct {
 	// No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
 	// ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
 	DelayMilliseconds *uint64 `protobuf:"varint,10,opt,name=delay_milliseconds,json=delayMilliseconds,proto3,oneof" json:"delay_milliseconds,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The limits for all workers together. They need feature level 6. Version 0.4.0 ignores them, so a worker must not pull unless the
+	// response to its declaration repeats its limits.
+	//
+	// Maximum number of leases that run at a time. 0, the default: no limit.
+	MaxLeases *uint32 `protobuf:"varint,11,opt,name=max_leases,json=maxLeases,proto3,oneof" json:"max_leases,omitempty"`
+	// Maximum number of operations that are leased in a second, minute or hour, retries included: "100/s", "30/m" or "1000/h". Each lease
+	// then has one operation. "0/s", the default: no limit. A response has the text that was declared, except that no limit is always "0/s".
+	MaxRate       *string `protobuf:"bytes,12,opt,name=max_rate,json=maxRate,proto3,oneof" json:"max_rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerSettings) Reset() {
@@ -433,6 +491,20 @@ func (x *ConsumerSettings) GetDelayMilliseconds() uint64 {
 		return *x.DelayMilliseconds
 	}
 	return 0
+}
+
+func (x *ConsumerSettings) GetMaxLeases() uint32 {
+	if x != nil && x.MaxLeases != nil {
+		return *x.MaxLeases
+	}
+	return 0
+}
+
+func (x *ConsumerSettings) GetMaxRate() string {
+	if x != nil && x.MaxRate != nil {
+		return *x.MaxRate
+	}
+	return ""
 }
 
 // Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
@@ -701,9 +773,13 @@ type SubjectProgress struct {
 	// If the state is SCHEDULED: when the operation is due, as Unix time in microseconds.
 	DueTimeMicros uint64 `protobuf:"varint,6,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
 	// No member keeps the operations from the index on, so it is unknown whether the subject has any there.
-	OutOfRange    bool `protobuf:"varint,7,opt,name=out_of_range,json=outOfRange,proto3" json:"out_of_range,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OutOfRange bool `protobuf:"varint,7,opt,name=out_of_range,json=outOfRange,proto3" json:"out_of_range,omitempty"`
+	// These three mean the same as in Queue.
+	Postponed             bool   `protobuf:"varint,8,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	Postponements         uint32 `protobuf:"varint,9,opt,name=postponements,proto3" json:"postponements,omitempty"`
+	NextAttemptTimeMicros uint64 `protobuf:"varint,10,opt,name=next_attempt_time_micros,json=nextAttemptTimeMicros,proto3" json:"next_attempt_time_micros,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *SubjectProgress) Reset() {
@@ -785,6 +861,27 @@ func (x *SubjectProgress) GetOutOfRange() bool {
 	return false
 }
 
+func (x *SubjectProgress) GetPostponed() bool {
+	if x != nil {
+		return x.Postponed
+	}
+	return false
+}
+
+func (x *SubjectProgress) GetPostponements() uint32 {
+	if x != nil {
+		return x.Postponements
+	}
+	return 0
+}
+
+func (x *SubjectProgress) GetNextAttemptTimeMicros() uint64 {
+	if x != nil {
+		return x.NextAttemptTimeMicros
+	}
+	return 0
+}
+
 type ConsumerStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Operations up to this index are done, except those that are left in open queues.
@@ -792,7 +889,7 @@ type ConsumerStatus struct {
 	// Number of operations that are due and not done. Absent until they are counted.
 	Pending *uint64 `protobuf:"varint,2,opt,name=pending,proto3,oneof" json:"pending,omitempty"`
 	// The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3.
-	// With a delay, it is the time at which the operation became due.
+	// With a delay, it is the time at which the operation became due. A postponed queue counts only from the end of its wait.
 	OldestPendingIndex      uint64 `protobuf:"varint,3,opt,name=oldest_pending_index,json=oldestPendingIndex,proto3" json:"oldest_pending_index,omitempty"`
 	OldestPendingTimeMicros uint64 `protobuf:"varint,4,opt,name=oldest_pending_time_micros,json=oldestPendingTimeMicros,proto3" json:"oldest_pending_time_micros,omitempty"`
 	// Numbers of open queues in each state.
@@ -812,10 +909,10 @@ type ConsumerStatus struct {
 	// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
 	// Otherwise 0, and from version 0.3.0.
 	NextKeptIndex uint64 `protobuf:"varint,14,opt,name=next_kept_index,json=nextKeptIndex,proto3" json:"next_kept_index,omitempty"`
-	// Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
-	// 0 while the consumer is paused.
+	// Like pending, without the operations of parked queues. 0 while the consumer is paused.
 	PendingUnparked *uint64 `protobuf:"varint,15,opt,name=pending_unparked,json=pendingUnparked,proto3,oneof" json:"pending_unparked,omitempty"`
-	// Number of failing queues: those that are not parked, and have attempts, an error or waits_for.
+	// Number of failing queues: those that are not parked, and have attempts, an error or waits_for. A queue is not failing after a
+	// postponement, or after a NACK with a delay and without an error.
 	Failing uint32 `protobuf:"varint,16,opt,name=failing,proto3" json:"failing,omitempty"`
 	// Number of ready queues that none of the present workers has in its filter.
 	UnservedQueues uint32 `protobuf:"varint,17,opt,name=unserved_queues,json=unservedQueues,proto3" json:"unserved_queues,omitempty"`
@@ -828,7 +925,22 @@ type ConsumerStatus struct {
 	// The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone.
 	RequestedDelayMilliseconds *uint64 `protobuf:"varint,22,opt,name=requested_delay_milliseconds,json=requestedDelayMilliseconds,proto3,oneof" json:"requested_delay_milliseconds,omitempty"`
 	// The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk.
-	ChunkDamaged  bool `protobuf:"varint,23,opt,name=chunk_damaged,json=chunkDamaged,proto3" json:"chunk_damaged,omitempty"`
+	ChunkDamaged bool `protobuf:"varint,23,opt,name=chunk_damaged,json=chunkDamaged,proto3" json:"chunk_damaged,omitempty"`
+	// The limit that holds operations back, so that more workers would not help.
+	LimitedBy ConsumerLimit `protobuf:"varint,24,opt,name=limited_by,json=limitedBy,proto3,enum=raftlog.v1.ConsumerLimit" json:"limited_by,omitempty"`
+	// The figure for autoscalers: like pending_unparked, without the operations of postponed queues, and at most as many as the limits let
+	// workers handle at a time.
+	PendingRunnable *uint64 `protobuf:"varint,25,opt,name=pending_runnable,json=pendingRunnable,proto3,oneof" json:"pending_runnable,omitempty"`
+	// Number of waiting queues that are postponed.
+	Postponed uint32 `protobuf:"varint,26,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	// The oldest operation of the queues whose last lease was postponed, and its time. Both are 0 if there is none.
+	OldestPostponedIndex      uint64 `protobuf:"varint,27,opt,name=oldest_postponed_index,json=oldestPostponedIndex,proto3" json:"oldest_postponed_index,omitempty"`
+	OldestPostponedTimeMicros uint64 `protobuf:"varint,28,opt,name=oldest_postponed_time_micros,json=oldestPostponedTimeMicros,proto3" json:"oldest_postponed_time_micros,omitempty"`
+	// The places in the pool of open queues that this consumer takes beyond its share, that all consumers take, and that there are. A queue
+	// takes one place, or one for every 64 bytes of a longer subject. A consumer may take four fifths. The size is 0 while the pool is closed.
+	PooledQueues  uint32 `protobuf:"varint,40,opt,name=pooled_queues,json=pooledQueues,proto3" json:"pooled_queues,omitempty"`
+	PoolUsed      uint32 `protobuf:"varint,41,opt,name=pool_used,json=poolUsed,proto3" json:"pool_used,omitempty"`
+	PoolSize      uint32 `protobuf:"varint,42,opt,name=pool_size,json=poolSize,proto3" json:"pool_size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1022,6 +1134,62 @@ func (x *ConsumerStatus) GetChunkDamaged() bool {
 		return x.ChunkDamaged
 	}
 	return false
+}
+
+func (x *ConsumerStatus) GetLimitedBy() ConsumerLimit {
+	if x != nil {
+		return x.LimitedBy
+	}
+	return ConsumerLimit_CONSUMER_LIMIT_UNSPECIFIED
+}
+
+func (x *ConsumerStatus) GetPendingRunnable() uint64 {
+	if x != nil && x.PendingRunnable != nil {
+		return *x.PendingRunnable
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetPostponed() uint32 {
+	if x != nil {
+		return x.Postponed
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetOldestPostponedIndex() uint64 {
+	if x != nil {
+		return x.OldestPostponedIndex
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetOldestPostponedTimeMicros() uint64 {
+	if x != nil {
+		return x.OldestPostponedTimeMicros
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetPooledQueues() uint32 {
+	if x != nil {
+		return x.PooledQueues
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetPoolUsed() uint32 {
+	if x != nil {
+		return x.PoolUsed
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetPoolSize() uint32 {
+	if x != nil {
+		return x.PoolSize
+	}
+	return 0
 }
 
 // Why the work of a consumer may not get done.
@@ -1604,8 +1772,10 @@ type PullResponse struct {
 	Leases []*Lease               `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
 	// These leases expire after this time, unless they are extended. An extension never gives them less, even if the setting changes.
 	LeaseTimeoutMilliseconds uint64 `protobuf:"varint,2,opt,name=lease_timeout_milliseconds,json=leaseTimeoutMilliseconds,proto3" json:"lease_timeout_milliseconds,omitempty"`
-	unknownFields            protoimpl.UnknownFields
-	sizeCache                protoimpl.SizeCache
+	// The consumer has max_leases or max_rate. The worker must then ask only for the leases that it can begin at once.
+	Limited       bool `protobuf:"varint,3,opt,name=limited,proto3" json:"limited,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PullResponse) Reset() {
@@ -1652,6 +1822,13 @@ func (x *PullResponse) GetLeaseTimeoutMilliseconds() uint64 {
 	return 0
 }
 
+func (x *PullResponse) GetLimited() bool {
+	if x != nil {
+		return x.Limited
+	}
+	return false
+}
+
 // The next operations of one queue. The ID of an operation, for deduplication, is its index, a hyphen and its time_micros.
 type Lease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1659,8 +1836,10 @@ type Lease struct {
 	Token   string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// 1, and one more for each failure since the queue last made progress or was retried.
-	Attempt       uint32             `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	Operations    []*LoggedOperation `protobuf:"bytes,4,rep,name=operations,proto3" json:"operations,omitempty"`
+	Attempt    uint32             `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Operations []*LoggedOperation `protobuf:"bytes,4,rep,name=operations,proto3" json:"operations,omitempty"`
+	// The number of postponements since the queue last made progress or was retried.
+	Postponements uint32 `protobuf:"varint,5,opt,name=postponements,proto3" json:"postponements,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1721,6 +1900,13 @@ func (x *Lease) GetOperations() []*LoggedOperation {
 		return x.Operations
 	}
 	return nil
+}
+
+func (x *Lease) GetPostponements() uint32 {
+	if x != nil {
+		return x.Postponements
+	}
+	return 0
 }
 
 type AcknowledgeRequest struct {
@@ -1786,9 +1972,12 @@ type Acknowledgement struct {
 	DelayMilliseconds *uint64 `protobuf:"varint,4,opt,name=delay_milliseconds,json=delayMilliseconds,proto3,oneof" json:"delay_milliseconds,omitempty"`
 	// With NACK or PARK: why, for people. The first 1,024 bytes are kept. With RELEASE or EXTEND: what holds the worker up, which the queue
 	// then shows without counting an attempt.
-	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	// Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted. Version 0.4.0 and feature
+	// levels below 6 ignore it, so also set delay_milliseconds to this or to 1 hour, whichever is less.
+	PostponeMilliseconds *uint64 `protobuf:"varint,6,opt,name=postpone_milliseconds,json=postponeMilliseconds,proto3,oneof" json:"postpone_milliseconds,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Acknowledgement) Reset() {
@@ -1856,11 +2045,20 @@ func (x *Acknowledgement) GetError() string {
 	return ""
 }
 
+func (x *Acknowledgement) GetPostponeMilliseconds() uint64 {
+	if x != nil && x.PostponeMilliseconds != nil {
+		return *x.PostponeMilliseconds
+	}
+	return 0
+}
+
 type AcknowledgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
 	// effect.
-	Lost          []string `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
+	Lost []string `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
+	// The request has postponements, and the cluster has taken them as such. Otherwise each has counted as a failed attempt.
+	Postponed     bool `protobuf:"varint,2,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1900,6 +2098,13 @@ func (x *AcknowledgeResponse) GetLost() []string {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *AcknowledgeResponse) GetPostponed() bool {
+	if x != nil {
+		return x.Postponed
+	}
+	return false
 }
 
 type ListQueuesRequest struct {
@@ -2053,9 +2258,15 @@ type Queue struct {
 	// get the queue until then.
 	WaitsFor string `protobuf:"bytes,9,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	// Its leases have expired at least twice in a row, so its operation may be what kills workers.
-	Suspect       bool `protobuf:"varint,10,opt,name=suspect,proto3" json:"suspect,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Suspect bool `protobuf:"varint,10,opt,name=suspect,proto3" json:"suspect,omitempty"`
+	// The queue waits because a worker has postponed it.
+	Postponed bool `protobuf:"varint,11,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	// As in Lease.
+	Postponements uint32 `protobuf:"varint,12,opt,name=postponements,proto3" json:"postponements,omitempty"`
+	// Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0, and from version 0.4.0.
+	NextAttemptTimeMicros uint64 `protobuf:"varint,13,opt,name=next_attempt_time_micros,json=nextAttemptTimeMicros,proto3" json:"next_attempt_time_micros,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -2156,6 +2367,27 @@ func (x *Queue) GetSuspect() bool {
 		return x.Suspect
 	}
 	return false
+}
+
+func (x *Queue) GetPostponed() bool {
+	if x != nil {
+		return x.Postponed
+	}
+	return false
+}
+
+func (x *Queue) GetPostponements() uint32 {
+	if x != nil {
+		return x.Postponements
+	}
+	return 0
+}
+
+func (x *Queue) GetNextAttemptTimeMicros() uint64 {
+	if x != nil {
+		return x.NextAttemptTimeMicros
+	}
+	return 0
 }
 
 // Either subjects or all is set.
@@ -2773,7 +3005,7 @@ var File_raftlog_v1_consumers_proto protoreflect.FileDescriptor
 const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftlog/v1/consumers.proto\x12\n" +
-	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\xd3\x05\n" +
+	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\xb3\x06\n" +
 	"\x10ConsumerSettings\x122\n" +
 	"\x06filter\x18\x01 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\x06filter\x12/\n" +
 	"\x05order\x18\x02 \x01(\x0e2\x19.raftlog.v1.ConsumerOrderR\x05order\x12/\n" +
@@ -2785,14 +3017,19 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x05owner\x18\b \x01(\tH\x04R\x05owner\x88\x01\x01\x12E\n" +
 	"\x1cattempt_timeout_milliseconds\x18\t \x01(\x04H\x05R\x1aattemptTimeoutMilliseconds\x88\x01\x01\x122\n" +
 	"\x12delay_milliseconds\x18\n" +
-	" \x01(\x04H\x06R\x11delayMilliseconds\x88\x01\x01B\x1d\n" +
+	" \x01(\x04H\x06R\x11delayMilliseconds\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"max_leases\x18\v \x01(\rH\aR\tmaxLeases\x88\x01\x01\x12\x1e\n" +
+	"\bmax_rate\x18\f \x01(\tH\bR\amaxRate\x88\x01\x01B\x1d\n" +
 	"\x1b_lease_timeout_millisecondsB\x1b\n" +
 	"\x19_backoff_min_millisecondsB\x1b\n" +
 	"\x19_backoff_max_millisecondsB\x0f\n" +
 	"\r_max_attemptsB\b\n" +
 	"\x06_ownerB\x1f\n" +
 	"\x1d_attempt_timeout_millisecondsB\x15\n" +
-	"\x13_delay_milliseconds\"H\n" +
+	"\x13_delay_millisecondsB\r\n" +
+	"\v_max_leasesB\v\n" +
+	"\t_max_rate\"H\n" +
 	"\x0eConsumerFilter\x12\x1a\n" +
 	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"|\n" +
@@ -2808,7 +3045,7 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x122\n" +
 	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\x122\n" +
 	"\x06causes\x18\x04 \x01(\v2\x1a.raftlog.v1.ConsumerCausesR\x06causes\x121\n" +
-	"\x05queue\x18\x05 \x01(\v2\x1b.raftlog.v1.SubjectProgressR\x05queue\"\xeb\x01\n" +
+	"\x05queue\x18\x05 \x01(\v2\x1b.raftlog.v1.SubjectProgressR\x05queue\"\xe8\x02\n" +
 	"\x0fSubjectProgress\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.raftlog.v1.SubjectStateR\x05state\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
@@ -2817,7 +3054,12 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x06worker\x18\x05 \x01(\tR\x06worker\x12&\n" +
 	"\x0fdue_time_micros\x18\x06 \x01(\x04R\rdueTimeMicros\x12 \n" +
 	"\fout_of_range\x18\a \x01(\bR\n" +
-	"outOfRange\"\xf4\a\n" +
+	"outOfRange\x12\x1c\n" +
+	"\tpostponed\x18\b \x01(\bR\tpostponed\x12$\n" +
+	"\rpostponements\x18\t \x01(\rR\rpostponements\x127\n" +
+	"\x18next_attempt_time_micros\x18\n" +
+	" \x01(\x04R\x15nextAttemptTimeMicros\"\xe7\n" +
+	"\n" +
 	"\x0eConsumerStatus\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1d\n" +
 	"\apending\x18\x02 \x01(\x04H\x00R\apending\x88\x01\x01\x120\n" +
@@ -2842,13 +3084,23 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x14next_due_time_micros\x18\x14 \x01(\x04R\x11nextDueTimeMicros\x12\x16\n" +
 	"\x06paused\x18\x15 \x01(\bR\x06paused\x12E\n" +
 	"\x1crequested_delay_milliseconds\x18\x16 \x01(\x04H\x03R\x1arequestedDelayMilliseconds\x88\x01\x01\x12#\n" +
-	"\rchunk_damaged\x18\x17 \x01(\bR\fchunkDamagedB\n" +
+	"\rchunk_damaged\x18\x17 \x01(\bR\fchunkDamaged\x128\n" +
+	"\n" +
+	"limited_by\x18\x18 \x01(\x0e2\x19.raftlog.v1.ConsumerLimitR\tlimitedBy\x12.\n" +
+	"\x10pending_runnable\x18\x19 \x01(\x04H\x04R\x0fpendingRunnable\x88\x01\x01\x12\x1c\n" +
+	"\tpostponed\x18\x1a \x01(\rR\tpostponed\x124\n" +
+	"\x16oldest_postponed_index\x18\x1b \x01(\x04R\x14oldestPostponedIndex\x12?\n" +
+	"\x1coldest_postponed_time_micros\x18\x1c \x01(\x04R\x19oldestPostponedTimeMicros\x12#\n" +
+	"\rpooled_queues\x18( \x01(\rR\fpooledQueues\x12\x1b\n" +
+	"\tpool_used\x18) \x01(\rR\bpoolUsed\x12\x1b\n" +
+	"\tpool_size\x18* \x01(\rR\bpoolSizeB\n" +
 	"\n" +
 	"\b_pendingB\x13\n" +
 	"\x11_pending_unparkedB\f\n" +
 	"\n" +
 	"_scheduledB\x1f\n" +
-	"\x1d_requested_delay_milliseconds\"\xbc\x01\n" +
+	"\x1d_requested_delay_millisecondsB\x13\n" +
+	"\x11_pending_runnable\"\xbc\x01\n" +
 	"\x0eConsumerCauses\x128\n" +
 	"\x0eoldest_failing\x18\x01 \x01(\v2\x11.raftlog.v1.QueueR\roldestFailing\x128\n" +
 	"\x0elongest_leased\x18\x02 \x01(\v2\x11.raftlog.v1.QueueR\rlongestLeased\x126\n" +
@@ -2887,29 +3139,34 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x12delay_milliseconds\x18\n" +
 	" \x01(\x04H\x01R\x11delayMilliseconds\x88\x01\x01B\x14\n" +
 	"\x12_wait_millisecondsB\x15\n" +
-	"\x13_delay_milliseconds\"w\n" +
+	"\x13_delay_milliseconds\"\x91\x01\n" +
 	"\fPullResponse\x12)\n" +
 	"\x06leases\x18\x01 \x03(\v2\x11.raftlog.v1.LeaseR\x06leases\x12<\n" +
-	"\x1alease_timeout_milliseconds\x18\x02 \x01(\x04R\x18leaseTimeoutMilliseconds\"\x8e\x01\n" +
+	"\x1alease_timeout_milliseconds\x18\x02 \x01(\x04R\x18leaseTimeoutMilliseconds\x12\x18\n" +
+	"\alimited\x18\x03 \x01(\bR\alimited\"\xb4\x01\n" +
 	"\x05Lease\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\rR\aattempt\x12;\n" +
 	"\n" +
 	"operations\x18\x04 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
-	"operations\"Y\n" +
+	"operations\x12$\n" +
+	"\rpostponements\x18\x05 \x01(\rR\rpostponements\"Y\n" +
 	"\x12AcknowledgeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
-	"\x04acks\x18\x02 \x03(\v2\x1b.raftlog.v1.AcknowledgementR\x04acks\"\xdc\x01\n" +
+	"\x04acks\x18\x02 \x03(\v2\x1b.raftlog.v1.AcknowledgementR\x04acks\"\xb0\x02\n" +
 	"\x0fAcknowledgement\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12/\n" +
 	"\x06action\x18\x02 \x01(\x0e2\x17.raftlog.v1.LeaseActionR\x06action\x12!\n" +
 	"\fdone_through\x18\x03 \x01(\x04R\vdoneThrough\x122\n" +
 	"\x12delay_milliseconds\x18\x04 \x01(\x04H\x00R\x11delayMilliseconds\x88\x01\x01\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05errorB\x15\n" +
-	"\x13_delay_milliseconds\")\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x128\n" +
+	"\x15postpone_milliseconds\x18\x06 \x01(\x04H\x01R\x14postponeMilliseconds\x88\x01\x01B\x15\n" +
+	"\x13_delay_millisecondsB\x18\n" +
+	"\x16_postpone_milliseconds\"G\n" +
 	"\x13AcknowledgeResponse\x12\x12\n" +
-	"\x04lost\x18\x01 \x03(\tR\x04lost\"\xa6\x01\n" +
+	"\x04lost\x18\x01 \x03(\tR\x04lost\x12\x1c\n" +
+	"\tpostponed\x18\x02 \x01(\bR\tpostponed\"\xa6\x01\n" +
 	"\x11ListQueuesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftlog.v1.QueueStateR\x05state\x12\x1f\n" +
@@ -2919,7 +3176,7 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\afailing\x18\x05 \x01(\bR\afailing\"S\n" +
 	"\x12ListQueuesResponse\x12)\n" +
 	"\x06queues\x18\x01 \x03(\v2\x11.raftlog.v1.QueueR\x06queues\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xb8\x02\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xb5\x03\n" +
 	"\x05Queue\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12,\n" +
@@ -2932,7 +3189,10 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x13leased_since_micros\x18\b \x01(\x04R\x11leasedSinceMicros\x12\x1b\n" +
 	"\twaits_for\x18\t \x01(\tR\bwaitsFor\x12\x18\n" +
 	"\asuspect\x18\n" +
-	" \x01(\bR\asuspect\"l\n" +
+	" \x01(\bR\asuspect\x12\x1c\n" +
+	"\tpostponed\x18\v \x01(\bR\tpostponed\x12$\n" +
+	"\rpostponements\x18\f \x01(\rR\rpostponements\x127\n" +
+	"\x18next_attempt_time_micros\x18\r \x01(\x04R\x15nextAttemptTimeMicros\"l\n" +
 	"\x12RetryQueuesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsubjects\x18\x02 \x03(\tR\bsubjects\x12\x10\n" +
@@ -2979,7 +3239,11 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x14SUBJECT_STATE_PARKED\x10\x04\x12\x16\n" +
 	"\x12SUBJECT_STATE_DONE\x10\x05\x12\x1b\n" +
 	"\x17SUBJECT_STATE_SCHEDULED\x10\x06\x12\x18\n" +
-	"\x14SUBJECT_STATE_BEHIND\x10\a*t\n" +
+	"\x14SUBJECT_STATE_BEHIND\x10\a*k\n" +
+	"\rConsumerLimit\x12\x1e\n" +
+	"\x1aCONSUMER_LIMIT_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19CONSUMER_LIMIT_MAX_LEASES\x10\x01\x12\x1b\n" +
+	"\x17CONSUMER_LIMIT_MAX_RATE\x10\x02*t\n" +
 	"\rConsumerStall\x12\x1e\n" +
 	"\x1aCONSUMER_STALL_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bCONSUMER_STALL_OUT_OF_RANGE\x10\x01\x12\"\n" +
@@ -3026,112 +3290,114 @@ func file_raftlog_v1_consumers_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_consumers_proto_rawDescData
 }
 
-var file_raftlog_v1_consumers_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_raftlog_v1_consumers_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_raftlog_v1_consumers_proto_goTypes = []any{
 	(ConsumerOrder)(0),              // 0: raftlog.v1.ConsumerOrder
 	(SubjectState)(0),               // 1: raftlog.v1.SubjectState
-	(ConsumerStall)(0),              // 2: raftlog.v1.ConsumerStall
-	(LeaseAction)(0),                // 3: raftlog.v1.LeaseAction
-	(QueueState)(0),                 // 4: raftlog.v1.QueueState
-	(*ConsumerSettings)(nil),        // 5: raftlog.v1.ConsumerSettings
-	(*ConsumerFilter)(nil),          // 6: raftlog.v1.ConsumerFilter
-	(*ConsumerStart)(nil),           // 7: raftlog.v1.ConsumerStart
-	(*Consumer)(nil),                // 8: raftlog.v1.Consumer
-	(*SubjectProgress)(nil),         // 9: raftlog.v1.SubjectProgress
-	(*ConsumerStatus)(nil),          // 10: raftlog.v1.ConsumerStatus
-	(*ConsumerCauses)(nil),          // 11: raftlog.v1.ConsumerCauses
-	(*DeclareConsumerRequest)(nil),  // 12: raftlog.v1.DeclareConsumerRequest
-	(*DeclareConsumerResponse)(nil), // 13: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerRequest)(nil),      // 14: raftlog.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 15: raftlog.v1.GetConsumerResponse
-	(*ListConsumersRequest)(nil),    // 16: raftlog.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 17: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerRequest)(nil),   // 18: raftlog.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 19: raftlog.v1.DeleteConsumerResponse
-	(*PullRequest)(nil),             // 20: raftlog.v1.PullRequest
-	(*PullResponse)(nil),            // 21: raftlog.v1.PullResponse
-	(*Lease)(nil),                   // 22: raftlog.v1.Lease
-	(*AcknowledgeRequest)(nil),      // 23: raftlog.v1.AcknowledgeRequest
-	(*Acknowledgement)(nil),         // 24: raftlog.v1.Acknowledgement
-	(*AcknowledgeResponse)(nil),     // 25: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesRequest)(nil),       // 26: raftlog.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 27: raftlog.v1.ListQueuesResponse
-	(*Queue)(nil),                   // 28: raftlog.v1.Queue
-	(*RetryQueuesRequest)(nil),      // 29: raftlog.v1.RetryQueuesRequest
-	(*RetryQueuesResponse)(nil),     // 30: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsRequest)(nil),   // 31: raftlog.v1.DropOperationsRequest
-	(*DropOperationsResponse)(nil),  // 32: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerRequest)(nil),    // 33: raftlog.v1.ResetConsumerRequest
-	(*ResetConsumerResponse)(nil),   // 34: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerRequest)(nil),    // 35: raftlog.v1.PauseConsumerRequest
-	(*PauseConsumerResponse)(nil),   // 36: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerRequest)(nil),   // 37: raftlog.v1.ResumeConsumerRequest
-	(*ResumeConsumerResponse)(nil),  // 38: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverRequest)(nil),        // 39: raftlog.v1.RedeliverRequest
-	(*RedeliverResponse)(nil),       // 40: raftlog.v1.RedeliverResponse
-	(*LoggedOperation)(nil),         // 41: raftlog.v1.LoggedOperation
+	(ConsumerLimit)(0),              // 2: raftlog.v1.ConsumerLimit
+	(ConsumerStall)(0),              // 3: raftlog.v1.ConsumerStall
+	(LeaseAction)(0),                // 4: raftlog.v1.LeaseAction
+	(QueueState)(0),                 // 5: raftlog.v1.QueueState
+	(*ConsumerSettings)(nil),        // 6: raftlog.v1.ConsumerSettings
+	(*ConsumerFilter)(nil),          // 7: raftlog.v1.ConsumerFilter
+	(*ConsumerStart)(nil),           // 8: raftlog.v1.ConsumerStart
+	(*Consumer)(nil),                // 9: raftlog.v1.Consumer
+	(*SubjectProgress)(nil),         // 10: raftlog.v1.SubjectProgress
+	(*ConsumerStatus)(nil),          // 11: raftlog.v1.ConsumerStatus
+	(*ConsumerCauses)(nil),          // 12: raftlog.v1.ConsumerCauses
+	(*DeclareConsumerRequest)(nil),  // 13: raftlog.v1.DeclareConsumerRequest
+	(*DeclareConsumerResponse)(nil), // 14: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerRequest)(nil),      // 15: raftlog.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),     // 16: raftlog.v1.GetConsumerResponse
+	(*ListConsumersRequest)(nil),    // 17: raftlog.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),   // 18: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerRequest)(nil),   // 19: raftlog.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),  // 20: raftlog.v1.DeleteConsumerResponse
+	(*PullRequest)(nil),             // 21: raftlog.v1.PullRequest
+	(*PullResponse)(nil),            // 22: raftlog.v1.PullResponse
+	(*Lease)(nil),                   // 23: raftlog.v1.Lease
+	(*AcknowledgeRequest)(nil),      // 24: raftlog.v1.AcknowledgeRequest
+	(*Acknowledgement)(nil),         // 25: raftlog.v1.Acknowledgement
+	(*AcknowledgeResponse)(nil),     // 26: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesRequest)(nil),       // 27: raftlog.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 28: raftlog.v1.ListQueuesResponse
+	(*Queue)(nil),                   // 29: raftlog.v1.Queue
+	(*RetryQueuesRequest)(nil),      // 30: raftlog.v1.RetryQueuesRequest
+	(*RetryQueuesResponse)(nil),     // 31: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsRequest)(nil),   // 32: raftlog.v1.DropOperationsRequest
+	(*DropOperationsResponse)(nil),  // 33: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerRequest)(nil),    // 34: raftlog.v1.ResetConsumerRequest
+	(*ResetConsumerResponse)(nil),   // 35: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerRequest)(nil),    // 36: raftlog.v1.PauseConsumerRequest
+	(*PauseConsumerResponse)(nil),   // 37: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerRequest)(nil),   // 38: raftlog.v1.ResumeConsumerRequest
+	(*ResumeConsumerResponse)(nil),  // 39: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverRequest)(nil),        // 40: raftlog.v1.RedeliverRequest
+	(*RedeliverResponse)(nil),       // 41: raftlog.v1.RedeliverResponse
+	(*LoggedOperation)(nil),         // 42: raftlog.v1.LoggedOperation
 }
 var file_raftlog_v1_consumers_proto_depIdxs = []int32{
-	6,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
+	7,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
 	0,  // 1: raftlog.v1.ConsumerSettings.order:type_name -> raftlog.v1.ConsumerOrder
-	7,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
-	5,  // 3: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
-	10, // 4: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
-	11, // 5: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
-	9,  // 6: raftlog.v1.Consumer.queue:type_name -> raftlog.v1.SubjectProgress
+	8,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
+	6,  // 3: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
+	11, // 4: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
+	12, // 5: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
+	10, // 6: raftlog.v1.Consumer.queue:type_name -> raftlog.v1.SubjectProgress
 	1,  // 7: raftlog.v1.SubjectProgress.state:type_name -> raftlog.v1.SubjectState
-	2,  // 8: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
-	28, // 9: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
-	28, // 10: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
-	6,  // 11: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
-	5,  // 12: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
-	8,  // 13: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	8,  // 14: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	8,  // 15: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
-	6,  // 16: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
-	22, // 17: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
-	41, // 18: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
-	24, // 19: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
-	3,  // 20: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
-	4,  // 21: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
-	28, // 22: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
-	4,  // 23: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
-	7,  // 24: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
-	8,  // 25: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	8,  // 26: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	8,  // 27: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	12, // 28: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
-	14, // 29: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
-	16, // 30: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
-	18, // 31: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
-	20, // 32: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
-	23, // 33: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
-	26, // 34: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
-	29, // 35: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
-	31, // 36: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
-	33, // 37: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
-	35, // 38: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
-	37, // 39: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
-	39, // 40: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
-	13, // 41: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
-	15, // 42: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
-	17, // 43: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
-	19, // 44: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
-	21, // 45: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
-	25, // 46: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
-	27, // 47: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
-	30, // 48: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
-	32, // 49: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
-	34, // 50: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
-	36, // 51: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
-	38, // 52: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
-	40, // 53: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
-	41, // [41:54] is the sub-list for method output_type
-	28, // [28:41] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	3,  // 8: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
+	2,  // 9: raftlog.v1.ConsumerStatus.limited_by:type_name -> raftlog.v1.ConsumerLimit
+	29, // 10: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
+	29, // 11: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
+	7,  // 12: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
+	6,  // 13: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
+	9,  // 14: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 15: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 16: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
+	7,  // 17: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
+	23, // 18: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
+	42, // 19: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
+	25, // 20: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
+	4,  // 21: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
+	5,  // 22: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
+	29, // 23: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
+	5,  // 24: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
+	8,  // 25: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
+	9,  // 26: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 27: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 28: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	13, // 29: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
+	15, // 30: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
+	17, // 31: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
+	19, // 32: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
+	21, // 33: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
+	24, // 34: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
+	27, // 35: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
+	30, // 36: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
+	32, // 37: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
+	34, // 38: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
+	36, // 39: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
+	38, // 40: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
+	40, // 41: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
+	14, // 42: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
+	16, // 43: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
+	18, // 44: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
+	20, // 45: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
+	22, // 46: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
+	26, // 47: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
+	28, // 48: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
+	31, // 49: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
+	33, // 50: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
+	35, // 51: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
+	37, // 52: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
+	39, // 53: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
+	41, // 54: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
+	42, // [42:55] is the sub-list for method output_type
+	29, // [29:42] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_consumers_proto_init() }
@@ -3156,7 +3422,7 @@ func file_raftlog_v1_consumers_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_consumers_proto_rawDesc), len(file_raftlog_v1_consumers_proto_rawDesc)),
-			NumEnums:      5,
+			NumEnums:      6,
 			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,

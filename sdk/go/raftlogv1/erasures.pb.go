@@ -171,7 +171,9 @@ type EraseResponse struct {
 	// The first operation that is selected, which may be a stub already; 0 if there is none.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	// No later operation is selected. With before_micros, it may be below the value in the request.
-	Through       uint64 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"`
+	Through uint64 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"`
+	// The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches.
+	CoversExpired bool `protobuf:"varint,4,opt,name=covers_expired,json=coversExpired,proto3" json:"covers_expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -225,6 +227,13 @@ func (x *EraseResponse) GetThrough() uint64 {
 		return x.Through
 	}
 	return 0
+}
+
+func (x *EraseResponse) GetCoversExpired() bool {
+	if x != nil {
+		return x.CoversExpired
+	}
+	return false
 }
 
 type GetErasureRequest struct {
@@ -426,12 +435,13 @@ const file_raftlog_v1_erasures_proto_rawDesc = "" +
 	"\rbefore_micros\x18\x04 \x01(\x04H\x00R\fbeforeMicros\x88\x01\x01\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x17\n" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\x10\n" +
-	"\x0e_before_micros\"`\n" +
+	"\x0e_before_micros\"\x87\x01\n" +
 	"\rEraseResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12\x18\n" +
-	"\athrough\x18\x03 \x01(\x04R\athrough\"?\n" +
+	"\athrough\x18\x03 \x01(\x04R\athrough\x12%\n" +
+	"\x0ecovers_expired\x18\x04 \x01(\bR\rcoversExpired\"?\n" +
 	"\x11GetErasureRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05hurry\x18\x02 \x01(\bR\x05hurry\"s\n" +

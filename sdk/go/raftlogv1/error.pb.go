@@ -69,7 +69,7 @@ const (
 	// No majority of the new voters responds to the leader. Nothing was changed.
 	ErrorReason_WOULD_LOSE_QUORUM ErrorReason = 20
 	// The requested operations are no longer in the log, and first_index in the metadata is the first index that still is. Or they are
-	// not committed or not executed yet.
+	// not committed or not executed yet. Or they have expired, up to expired_through in the metadata.
 	ErrorReason_OUT_OF_RANGE ErrorReason = 21
 	// The operations of this cluster differ from those that were read with a resume token.
 	ErrorReason_OTHER_PAST ErrorReason = 22

@@ -45,9 +45,12 @@ type LoggedOperation struct {
 	ResumeToken string `protobuf:"bytes,11,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	// The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
 	// original, so the hashes cannot be computed from it.
-	Erased        bool `protobuf:"varint,12,opt,name=erased,proto3" json:"erased,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Erased bool `protobuf:"varint,12,opt,name=erased,proto3" json:"erased,omitempty"`
+	// Only in a watch with with_holes. If not 0, this is a hole: it stands for this many consecutive expired operations, which end at index.
+	// It has the term, time, hashes and submission_continues of the last of them, and nothing else.
+	ExpiredOperations uint64 `protobuf:"varint,13,opt,name=expired_operations,json=expiredOperations,proto3" json:"expired_operations,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *LoggedOperation) Reset() {
@@ -164,6 +167,13 @@ func (x *LoggedOperation) GetErased() bool {
 	return false
 }
 
+func (x *LoggedOperation) GetExpiredOperations() uint64 {
+	if x != nil {
+		return x.ExpiredOperations
+	}
+	return 0
+}
+
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means 1. Must be 0 if resume_token is set.
@@ -184,13 +194,21 @@ type WatchRequest struct {
 	KeepAlive bool `protobuf:"varint,5,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	// The caller archives the log, and may take one of the places that are reserved for archivers.
 	Archiver bool `protobuf:"varint,6,opt,name=archiver,proto3" json:"archiver,omitempty"`
+	// The highest feature level that the archiver supports. Below 6, its call holds back the first use of a feature of level 6 for 48 hours.
+	// After that first use, it fails with FEATURE_UNAVAILABLE.
+	FeatureLevelMax uint32 `protobuf:"varint,20,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
 	// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
 	// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
 	Subjects        []string `protobuf:"bytes,7,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	SubjectPrefixes []string `protobuf:"bytes,8,rep,name=subject_prefixes,json=subjectPrefixes,proto3" json:"subject_prefixes,omitempty"`
 	// As in ReadRequest. To find the operation, the replicator asks the leader for the commit index, unless allow_stale is set. Must be 0 if
 	// resume_token is set.
-	SinceMicros   uint64 `protobuf:"varint,9,opt,name=since_micros,json=sinceMicros,proto3" json:"since_micros,omitempty"`
+	SinceMicros uint64 `protobuf:"varint,9,opt,name=since_micros,json=sinceMicros,proto3" json:"since_micros,omitempty"`
+	// As in ReadRequest.
+	SkipExpired    bool    `protobuf:"varint,11,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
+	ExpiredThrough *uint64 `protobuf:"varint,12,opt,name=expired_through,json=expiredThrough,proto3,oneof" json:"expired_through,omitempty"`
+	// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
+	WithHoles     bool `protobuf:"varint,13,opt,name=with_holes,json=withHoles,proto3" json:"with_holes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +285,13 @@ func (x *WatchRequest) GetArchiver() bool {
 	return false
 }
 
+func (x *WatchRequest) GetFeatureLevelMax() uint32 {
+	if x != nil {
+		return x.FeatureLevelMax
+	}
+	return 0
+}
+
 func (x *WatchRequest) GetSubjects() []string {
 	if x != nil {
 		return x.Subjects
@@ -288,6 +313,27 @@ func (x *WatchRequest) GetSinceMicros() uint64 {
 	return 0
 }
 
+func (x *WatchRequest) GetSkipExpired() bool {
+	if x != nil {
+		return x.SkipExpired
+	}
+	return false
+}
+
+func (x *WatchRequest) GetExpiredThrough() uint64 {
+	if x != nil && x.ExpiredThrough != nil {
+		return *x.ExpiredThrough
+	}
+	return 0
+}
+
+func (x *WatchRequest) GetWithHoles() bool {
+	if x != nil {
+		return x.WithHoles
+	}
+	return false
+}
+
 type WatchResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Operations []*LoggedOperation     `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
@@ -304,9 +350,15 @@ type WatchResponse struct {
 	// The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises.
 	LastErasure uint64 `protobuf:"varint,6,opt,name=last_erasure,json=lastErasure,proto3" json:"last_erasure,omitempty"`
 	// No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale.
-	AwaitsLeader  bool `protobuf:"varint,7,opt,name=awaits_leader,json=awaitsLeader,proto3" json:"awaits_leader,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AwaitsLeader bool `protobuf:"varint,7,opt,name=awaits_leader,json=awaitsLeader,proto3" json:"awaits_leader,omitempty"`
+	// As in ReadResponse.
+	ExpiredThrough uint64 `protobuf:"varint,8,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	// In a message with holes: the last expired operation of each prefix. These cutoffs cover all holes of the message.
+	Cutoffs map[string]uint64 `protobuf:"bytes,9,rep,name=cutoffs,proto3" json:"cutoffs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Rises whenever more operations expire. A cache of earlier messages is outdated then.
+	ExpiryGeneration uint64 `protobuf:"varint,10,opt,name=expiry_generation,json=expiryGeneration,proto3" json:"expiry_generation,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WatchResponse) Reset() {
@@ -388,6 +440,27 @@ func (x *WatchResponse) GetAwaitsLeader() bool {
 	return false
 }
 
+func (x *WatchResponse) GetExpiredThrough() uint64 {
+	if x != nil {
+		return x.ExpiredThrough
+	}
+	return 0
+}
+
+func (x *WatchResponse) GetCutoffs() map[string]uint64 {
+	if x != nil {
+		return x.Cutoffs
+	}
+	return nil
+}
+
+func (x *WatchResponse) GetExpiryGeneration() uint64 {
+	if x != nil {
+		return x.ExpiryGeneration
+	}
+	return 0
+}
+
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means 1.
@@ -406,9 +479,14 @@ type ReadRequest struct {
 	Last uint64 `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
 	// Begin with the first operation at or after this Unix time in microseconds, but not before from_index. If there is none, begin with the
 	// next operation. 0: no time. Nodes and replicators of version 0.2.0 ignore it: reject a response without since_index.
-	SinceMicros   uint64 `protobuf:"varint,8,opt,name=since_micros,json=sinceMicros,proto3" json:"since_micros,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SinceMicros uint64 `protobuf:"varint,8,opt,name=since_micros,json=sinceMicros,proto3" json:"since_micros,omitempty"`
+	// Pass over all expired operations, also over those that expire during the call.
+	SkipExpired bool `protobuf:"varint,9,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
+	// To continue an earlier call: expired_through of its first response, even if that is 0. The call passes over operations that have
+	// expired up to this index, and fails if it could select a later one that has expired.
+	ExpiredThrough *uint64 `protobuf:"varint,10,opt,name=expired_through,json=expiredThrough,proto3,oneof" json:"expired_through,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
@@ -497,6 +575,20 @@ func (x *ReadRequest) GetSinceMicros() uint64 {
 	return 0
 }
 
+func (x *ReadRequest) GetSkipExpired() bool {
+	if x != nil {
+		return x.SkipExpired
+	}
+	return false
+}
+
+func (x *ReadRequest) GetExpiredThrough() uint64 {
+	if x != nil && x.ExpiredThrough != nil {
+		return *x.ExpiredThrough
+	}
+	return 0
+}
+
 type ReadResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Operations  []*LoggedOperation     `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
@@ -505,9 +597,12 @@ type ReadResponse struct {
 	// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
 	SearchedThrough *uint64 `protobuf:"varint,3,opt,name=searched_through,json=searchedThrough,proto3,oneof" json:"searched_through,omitempty"`
 	// With since_micros: the index at which the call has begun, which is at least 1. Such a call has at least one message. Otherwise 0.
-	SinceIndex    uint64 `protobuf:"varint,4,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SinceIndex uint64 `protobuf:"varint,4,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
+	// If not 0, the result may lack operations up to this index, because they have expired. The indexes of a call without a filter then have
+	// gaps, and a submission may be incomplete. Only with skip_expired can it rise after the first message.
+	ExpiredThrough uint64 `protobuf:"varint,5,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReadResponse) Reset() {
@@ -564,6 +659,13 @@ func (x *ReadResponse) GetSearchedThrough() uint64 {
 func (x *ReadResponse) GetSinceIndex() uint64 {
 	if x != nil {
 		return x.SinceIndex
+	}
+	return 0
+}
+
+func (x *ReadResponse) GetExpiredThrough() uint64 {
+	if x != nil {
+		return x.ExpiredThrough
 	}
 	return 0
 }
@@ -1454,7 +1556,7 @@ var File_raftlog_v1_operation_log_proto protoreflect.FileDescriptor
 const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\n" +
 	"\x1eraftlog/v1/operation_log.proto\x12\n" +
-	"raftlog.v1\"\xe2\x03\n" +
+	"raftlog.v1\"\x91\x04\n" +
 	"\x0fLoggedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -1469,10 +1571,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x0fattributes_hash\x18\n" +
 	" \x01(\x06R\x0eattributesHash\x12!\n" +
 	"\fresume_token\x18\v \x01(\tR\vresumeToken\x12\x16\n" +
-	"\x06erased\x18\f \x01(\bR\x06erased\x1a:\n" +
+	"\x06erased\x18\f \x01(\bR\x06erased\x12-\n" +
+	"\x12expired_operations\x18\r \x01(\x04R\x11expiredOperations\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbb\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x03\n" +
 	"\fWatchRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12#\n" +
@@ -1482,10 +1585,16 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fresume_token\x18\x04 \x01(\tR\vresumeToken\x12\x1d\n" +
 	"\n" +
 	"keep_alive\x18\x05 \x01(\bR\tkeepAlive\x12\x1a\n" +
-	"\barchiver\x18\x06 \x01(\bR\barchiver\x12\x1a\n" +
+	"\barchiver\x18\x06 \x01(\bR\barchiver\x12*\n" +
+	"\x11feature_level_max\x18\x14 \x01(\rR\x0ffeatureLevelMax\x12\x1a\n" +
 	"\bsubjects\x18\a \x03(\tR\bsubjects\x12)\n" +
 	"\x10subject_prefixes\x18\b \x03(\tR\x0fsubjectPrefixes\x12!\n" +
-	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\"\xc0\x02\n" +
+	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\x12!\n" +
+	"\fskip_expired\x18\v \x01(\bR\vskipExpired\x12,\n" +
+	"\x0fexpired_through\x18\f \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"with_holes\x18\r \x01(\bR\twithHolesB\x12\n" +
+	"\x10_expired_through\"\x94\x04\n" +
 	"\rWatchResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1496,8 +1605,15 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\vsince_index\x18\x05 \x01(\x04R\n" +
 	"sinceIndex\x12!\n" +
 	"\flast_erasure\x18\x06 \x01(\x04R\vlastErasure\x12#\n" +
-	"\rawaits_leader\x18\a \x01(\bR\fawaitsLeaderB\x13\n" +
-	"\x11_searched_through\"\xfc\x01\n" +
+	"\rawaits_leader\x18\a \x01(\bR\fawaitsLeader\x12'\n" +
+	"\x0fexpired_through\x18\b \x01(\x04R\x0eexpiredThrough\x12@\n" +
+	"\acutoffs\x18\t \x03(\v2&.raftlog.v1.WatchResponse.CutoffsEntryR\acutoffs\x12+\n" +
+	"\x11expiry_generation\x18\n" +
+	" \x01(\x04R\x10expiryGeneration\x1a:\n" +
+	"\fCutoffsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x13\n" +
+	"\x11_searched_through\"\xe1\x02\n" +
 	"\vReadRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -1508,7 +1624,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x10subject_prefixes\x18\x05 \x03(\tR\x0fsubjectPrefixes\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x12\n" +
 	"\x04last\x18\a \x01(\x04R\x04last\x12!\n" +
-	"\fsince_micros\x18\b \x01(\x04R\vsinceMicros\"\xd4\x01\n" +
+	"\fsince_micros\x18\b \x01(\x04R\vsinceMicros\x12!\n" +
+	"\fskip_expired\x18\t \x01(\bR\vskipExpired\x12,\n" +
+	"\x0fexpired_through\x18\n" +
+	" \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01B\x12\n" +
+	"\x10_expired_through\"\xfd\x01\n" +
 	"\fReadResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1516,7 +1636,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fcommit_index\x18\x02 \x01(\x04R\vcommitIndex\x12.\n" +
 	"\x10searched_through\x18\x03 \x01(\x04H\x00R\x0fsearchedThrough\x88\x01\x01\x12\x1f\n" +
 	"\vsince_index\x18\x04 \x01(\x04R\n" +
-	"sinceIndexB\x13\n" +
+	"sinceIndex\x12'\n" +
+	"\x0fexpired_through\x18\x05 \x01(\x04R\x0eexpiredThroughB\x13\n" +
 	"\x11_searched_through\"@\n" +
 	"\x0fReadManyRequest\x12-\n" +
 	"\x05reads\x18\x01 \x03(\v2\x17.raftlog.v1.ReadRequestR\x05reads\"G\n" +
@@ -1612,7 +1733,7 @@ func file_raftlog_v1_operation_log_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_operation_log_proto_rawDescData
 }
 
-var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_raftlog_v1_operation_log_proto_goTypes = []any{
 	(*LoggedOperation)(nil),         // 0: raftlog.v1.LoggedOperation
 	(*WatchRequest)(nil),            // 1: raftlog.v1.WatchRequest
@@ -1632,35 +1753,37 @@ var file_raftlog_v1_operation_log_proto_goTypes = []any{
 	(*GetResultHashesResponse)(nil), // 15: raftlog.v1.GetResultHashesResponse
 	(*ResultHashes)(nil),            // 16: raftlog.v1.ResultHashes
 	nil,                             // 17: raftlog.v1.LoggedOperation.HeadersEntry
+	nil,                             // 18: raftlog.v1.WatchResponse.CutoffsEntry
 }
 var file_raftlog_v1_operation_log_proto_depIdxs = []int32{
 	17, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
 	0,  // 1: raftlog.v1.WatchResponse.operations:type_name -> raftlog.v1.LoggedOperation
-	0,  // 2: raftlog.v1.ReadResponse.operations:type_name -> raftlog.v1.LoggedOperation
-	3,  // 3: raftlog.v1.ReadManyRequest.reads:type_name -> raftlog.v1.ReadRequest
-	7,  // 4: raftlog.v1.ReadManyResponse.outcomes:type_name -> raftlog.v1.ReadOutcome
-	4,  // 5: raftlog.v1.ReadOutcome.response:type_name -> raftlog.v1.ReadResponse
-	10, // 6: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
-	0,  // 7: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
-	12, // 8: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
-	16, // 9: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
-	1,  // 10: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
-	3,  // 11: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
-	5,  // 12: raftlog.v1.OperationLog.ReadMany:input_type -> raftlog.v1.ReadManyRequest
-	8,  // 13: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
-	11, // 14: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
-	14, // 15: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
-	2,  // 16: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
-	4,  // 17: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
-	6,  // 18: raftlog.v1.OperationLog.ReadMany:output_type -> raftlog.v1.ReadManyResponse
-	9,  // 19: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
-	13, // 20: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
-	15, // 21: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
-	16, // [16:22] is the sub-list for method output_type
-	10, // [10:16] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	18, // 2: raftlog.v1.WatchResponse.cutoffs:type_name -> raftlog.v1.WatchResponse.CutoffsEntry
+	0,  // 3: raftlog.v1.ReadResponse.operations:type_name -> raftlog.v1.LoggedOperation
+	3,  // 4: raftlog.v1.ReadManyRequest.reads:type_name -> raftlog.v1.ReadRequest
+	7,  // 5: raftlog.v1.ReadManyResponse.outcomes:type_name -> raftlog.v1.ReadOutcome
+	4,  // 6: raftlog.v1.ReadOutcome.response:type_name -> raftlog.v1.ReadResponse
+	10, // 7: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
+	0,  // 8: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
+	12, // 9: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
+	16, // 10: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
+	1,  // 11: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
+	3,  // 12: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
+	5,  // 13: raftlog.v1.OperationLog.ReadMany:input_type -> raftlog.v1.ReadManyRequest
+	8,  // 14: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
+	11, // 15: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
+	14, // 16: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
+	2,  // 17: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
+	4,  // 18: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
+	6,  // 19: raftlog.v1.OperationLog.ReadMany:output_type -> raftlog.v1.ReadManyResponse
+	9,  // 20: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
+	13, // 21: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
+	15, // 22: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
+	17, // [17:23] is the sub-list for method output_type
+	11, // [11:17] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_operation_log_proto_init() }
@@ -1668,7 +1791,9 @@ func file_raftlog_v1_operation_log_proto_init() {
 	if File_raftlog_v1_operation_log_proto != nil {
 		return
 	}
+	file_raftlog_v1_operation_log_proto_msgTypes[1].OneofWrappers = []any{}
 	file_raftlog_v1_operation_log_proto_msgTypes[2].OneofWrappers = []any{}
+	file_raftlog_v1_operation_log_proto_msgTypes[3].OneofWrappers = []any{}
 	file_raftlog_v1_operation_log_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1676,7 +1801,7 @@ func file_raftlog_v1_operation_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_operation_log_proto_rawDesc), len(file_raftlog_v1_operation_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

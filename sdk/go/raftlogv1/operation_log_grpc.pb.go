@@ -36,6 +36,10 @@ const (
 // google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
 // so that its next operation is dropped, ends in the same way.
 //
+// No call returns expired operations (--expire). A call with a filter that starts at the beginning, or has last, gets the operations that
+// are kept, and expired_through says that others may be missing. Any other call that could select an expired operation fails with
+// OUT_OF_RANGE, unless it has skip_expired; the metadata then have expired_through, and no first_index.
+//
 // A replicator serves up to --watchers-max watches at a time (4,096 by default), and reserves further places for calls that end by
 // themselves. A call without a place fails with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try another replicator.
 type OperationLogClient interface {
@@ -136,6 +140,10 @@ func (c *operationLogClient) GetLogStatus(ctx context.Context, in *GetLogStatusR
 // allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
 // google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
 // so that its next operation is dropped, ends in the same way.
+//
+// No call returns expired operations (--expire). A call with a filter that starts at the beginning, or has last, gets the operations that
+// are kept, and expired_through says that others may be missing. Any other call that could select an expired operation fails with
+// OUT_OF_RANGE, unless it has skip_expired; the metadata then have expired_through, and no first_index.
 //
 // A replicator serves up to --watchers-max watches at a time (4,096 by default), and reserves further places for calls that end by
 // themselves. A call without a place fails with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try another replicator.

@@ -20,6 +20,94 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ReportArchiverRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	Call          *ArchiverCall          `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportArchiverRequest) Reset() {
+	*x = ReportArchiverRequest{}
+	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportArchiverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportArchiverRequest) ProtoMessage() {}
+
+func (x *ReportArchiverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportArchiverRequest.ProtoReflect.Descriptor instead.
+func (*ReportArchiverRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ReportArchiverRequest) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ReportArchiverRequest) GetCall() *ArchiverCall {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+type ReportArchiverResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportArchiverResponse) Reset() {
+	*x = ReportArchiverResponse{}
+	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportArchiverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportArchiverResponse) ProtoMessage() {}
+
+func (x *ReportArchiverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportArchiverResponse.ProtoReflect.Descriptor instead.
+func (*ReportArchiverResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{1}
+}
+
 type ReadResultsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
@@ -32,7 +120,7 @@ type ReadResultsRequest struct {
 
 func (x *ReadResultsRequest) Reset() {
 	*x = ReadResultsRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +132,7 @@ func (x *ReadResultsRequest) String() string {
 func (*ReadResultsRequest) ProtoMessage() {}
 
 func (x *ReadResultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +145,7 @@ func (x *ReadResultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadResultsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{0}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ReadResultsRequest) GetHeader() *Header {
@@ -92,7 +180,7 @@ type ReadResultsResponse struct {
 
 func (x *ReadResultsResponse) Reset() {
 	*x = ReadResultsResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -104,7 +192,7 @@ func (x *ReadResultsResponse) String() string {
 func (*ReadResultsResponse) ProtoMessage() {}
 
 func (x *ReadResultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -117,7 +205,7 @@ func (x *ReadResultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResultsResponse.ProtoReflect.Descriptor instead.
 func (*ReadResultsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadResultsResponse) GetState() *StateResults {
@@ -144,7 +232,7 @@ type ForwardQueryRequest struct {
 
 func (x *ForwardQueryRequest) Reset() {
 	*x = ForwardQueryRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -156,7 +244,7 @@ func (x *ForwardQueryRequest) String() string {
 func (*ForwardQueryRequest) ProtoMessage() {}
 
 func (x *ForwardQueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -169,7 +257,7 @@ func (x *ForwardQueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardQueryRequest.ProtoReflect.Descriptor instead.
 func (*ForwardQueryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ForwardQueryRequest) GetHeader() *Header {
@@ -196,7 +284,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -208,7 +296,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -221,7 +309,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReadHistoryRequest) GetHeader() *Header {
@@ -255,7 +343,7 @@ type RequestVoteRequest struct {
 
 func (x *RequestVoteRequest) Reset() {
 	*x = RequestVoteRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -267,7 +355,7 @@ func (x *RequestVoteRequest) String() string {
 func (*RequestVoteRequest) ProtoMessage() {}
 
 func (x *RequestVoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -280,7 +368,7 @@ func (x *RequestVoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestVoteRequest.ProtoReflect.Descriptor instead.
 func (*RequestVoteRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RequestVoteRequest) GetHeader() *Header {
@@ -343,7 +431,7 @@ type RequestVoteResponse struct {
 
 func (x *RequestVoteResponse) Reset() {
 	*x = RequestVoteResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +443,7 @@ func (x *RequestVoteResponse) String() string {
 func (*RequestVoteResponse) ProtoMessage() {}
 
 func (x *RequestVoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +456,7 @@ func (x *RequestVoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestVoteResponse.ProtoReflect.Descriptor instead.
 func (*RequestVoteResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RequestVoteResponse) GetHeader() *Header {
@@ -454,7 +542,7 @@ type AppendEntriesRequest struct {
 
 func (x *AppendEntriesRequest) Reset() {
 	*x = AppendEntriesRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +554,7 @@ func (x *AppendEntriesRequest) String() string {
 func (*AppendEntriesRequest) ProtoMessage() {}
 
 func (x *AppendEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +567,7 @@ func (x *AppendEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AppendEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AppendEntriesRequest) GetHeader() *Header {
@@ -599,7 +687,7 @@ type ReadAnswer struct {
 
 func (x *ReadAnswer) Reset() {
 	*x = ReadAnswer{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +699,7 @@ func (x *ReadAnswer) String() string {
 func (*ReadAnswer) ProtoMessage() {}
 
 func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +712,7 @@ func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAnswer.ProtoReflect.Descriptor instead.
 func (*ReadAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReadAnswer) GetId() uint64 {
@@ -697,7 +785,7 @@ type AppendEntriesResponse struct {
 
 func (x *AppendEntriesResponse) Reset() {
 	*x = AppendEntriesResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +797,7 @@ func (x *AppendEntriesResponse) String() string {
 func (*AppendEntriesResponse) ProtoMessage() {}
 
 func (x *AppendEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +810,7 @@ func (x *AppendEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AppendEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AppendEntriesResponse) GetHeader() *Header {
@@ -879,7 +967,7 @@ type Conflict struct {
 
 func (x *Conflict) Reset() {
 	*x = Conflict{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +979,7 @@ func (x *Conflict) String() string {
 func (*Conflict) ProtoMessage() {}
 
 func (x *Conflict) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +992,7 @@ func (x *Conflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conflict.ProtoReflect.Descriptor instead.
 func (*Conflict) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Conflict) GetPreviousLogIndex() uint64 {
@@ -938,7 +1026,7 @@ type TimeoutNowRequest struct {
 
 func (x *TimeoutNowRequest) Reset() {
 	*x = TimeoutNowRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1038,7 @@ func (x *TimeoutNowRequest) String() string {
 func (*TimeoutNowRequest) ProtoMessage() {}
 
 func (x *TimeoutNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1051,7 @@ func (x *TimeoutNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeoutNowRequest.ProtoReflect.Descriptor instead.
 func (*TimeoutNowRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TimeoutNowRequest) GetHeader() *Header {
@@ -988,7 +1076,7 @@ type TimeoutNowResponse struct {
 
 func (x *TimeoutNowResponse) Reset() {
 	*x = TimeoutNowResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1000,7 +1088,7 @@ func (x *TimeoutNowResponse) String() string {
 func (*TimeoutNowResponse) ProtoMessage() {}
 
 func (x *TimeoutNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1013,7 +1101,7 @@ func (x *TimeoutNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeoutNowResponse.ProtoReflect.Descriptor instead.
 func (*TimeoutNowResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{13}
 }
 
 type CompareHashRequest struct {
@@ -1030,7 +1118,7 @@ type CompareHashRequest struct {
 
 func (x *CompareHashRequest) Reset() {
 	*x = CompareHashRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1130,7 @@ func (x *CompareHashRequest) String() string {
 func (*CompareHashRequest) ProtoMessage() {}
 
 func (x *CompareHashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1143,7 @@ func (x *CompareHashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareHashRequest.ProtoReflect.Descriptor instead.
 func (*CompareHashRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CompareHashRequest) GetHeader() *Header {
@@ -1100,7 +1188,7 @@ type CompareHashResponse struct {
 
 func (x *CompareHashResponse) Reset() {
 	*x = CompareHashResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1200,7 @@ func (x *CompareHashResponse) String() string {
 func (*CompareHashResponse) ProtoMessage() {}
 
 func (x *CompareHashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1213,7 @@ func (x *CompareHashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareHashResponse.ProtoReflect.Descriptor instead.
 func (*CompareHashResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CompareHashResponse) GetHeader() *Header {
@@ -1168,7 +1256,7 @@ type AnnounceAddressesRequest struct {
 
 func (x *AnnounceAddressesRequest) Reset() {
 	*x = AnnounceAddressesRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +1268,7 @@ func (x *AnnounceAddressesRequest) String() string {
 func (*AnnounceAddressesRequest) ProtoMessage() {}
 
 func (x *AnnounceAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +1281,7 @@ func (x *AnnounceAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceAddressesRequest.ProtoReflect.Descriptor instead.
 func (*AnnounceAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AnnounceAddressesRequest) GetHeader() *Header {
@@ -1225,7 +1313,7 @@ type AnnounceAddressesResponse struct {
 
 func (x *AnnounceAddressesResponse) Reset() {
 	*x = AnnounceAddressesResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1325,7 @@ func (x *AnnounceAddressesResponse) String() string {
 func (*AnnounceAddressesResponse) ProtoMessage() {}
 
 func (x *AnnounceAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1338,7 @@ func (x *AnnounceAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceAddressesResponse.ProtoReflect.Descriptor instead.
 func (*AnnounceAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
 }
 
 type InstallSnapshotRequest struct {
@@ -1270,7 +1358,7 @@ type InstallSnapshotRequest struct {
 
 func (x *InstallSnapshotRequest) Reset() {
 	*x = InstallSnapshotRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1370,7 @@ func (x *InstallSnapshotRequest) String() string {
 func (*InstallSnapshotRequest) ProtoMessage() {}
 
 func (x *InstallSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1383,7 @@ func (x *InstallSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *InstallSnapshotRequest) GetHeader() *Header {
@@ -1379,7 +1467,7 @@ type HistoryOffer struct {
 
 func (x *HistoryOffer) Reset() {
 	*x = HistoryOffer{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1479,7 @@ func (x *HistoryOffer) String() string {
 func (*HistoryOffer) ProtoMessage() {}
 
 func (x *HistoryOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1492,7 @@ func (x *HistoryOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOffer.ProtoReflect.Descriptor instead.
 func (*HistoryOffer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HistoryOffer) GetAfterLogIndex() uint64 {
@@ -1459,7 +1547,7 @@ type SnapshotManifest struct {
 
 func (x *SnapshotManifest) Reset() {
 	*x = SnapshotManifest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1559,7 @@ func (x *SnapshotManifest) String() string {
 func (*SnapshotManifest) ProtoMessage() {}
 
 func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1572,7 @@ func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotManifest.ProtoReflect.Descriptor instead.
 func (*SnapshotManifest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SnapshotManifest) GetLastLogIndex() uint64 {
@@ -1538,7 +1626,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1638,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1651,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SnapshotPart) GetLastLogIndex() uint64 {
@@ -1615,7 +1703,7 @@ type InstallSnapshotResponse struct {
 
 func (x *InstallSnapshotResponse) Reset() {
 	*x = InstallSnapshotResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1715,7 @@ func (x *InstallSnapshotResponse) String() string {
 func (*InstallSnapshotResponse) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1728,7 @@ func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InstallSnapshotResponse) GetHeader() *Header {
@@ -1754,7 +1842,7 @@ type InstallSnapshotResponse_Installed struct {
 
 func (x *InstallSnapshotResponse_Installed) Reset() {
 	*x = InstallSnapshotResponse_Installed{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1854,7 @@ func (x *InstallSnapshotResponse_Installed) String() string {
 func (*InstallSnapshotResponse_Installed) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1867,7 @@ func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use InstallSnapshotResponse_Installed.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Installed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20, 0}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{22, 0}
 }
 
 type InstallSnapshotResponse_Refused struct {
@@ -1792,7 +1880,7 @@ type InstallSnapshotResponse_Refused struct {
 
 func (x *InstallSnapshotResponse_Refused) Reset() {
 	*x = InstallSnapshotResponse_Refused{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1804,7 +1892,7 @@ func (x *InstallSnapshotResponse_Refused) String() string {
 func (*InstallSnapshotResponse_Refused) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1817,7 +1905,7 @@ func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse_Refused.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Refused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20, 1}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{22, 1}
 }
 
 func (x *InstallSnapshotResponse_Refused) GetWhy() string {
@@ -1832,7 +1920,11 @@ var File_raftlog_v1_raft_proto protoreflect.FileDescriptor
 const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\n" +
 	"\x15raftlog/v1/raft.proto\x12\n" +
-	"raftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/operations.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"z\n" +
+	"raftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/operations.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"q\n" +
+	"\x15ReportArchiverRequest\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12,\n" +
+	"\x04call\x18\x02 \x01(\v2\x18.raftlog.v1.ArchiverCallR\x04call\"\x18\n" +
+	"\x16ReportArchiverResponse\"z\n" +
 	"\x12ReadResultsRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x1d\n" +
 	"\n" +
@@ -1968,7 +2060,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\tInstalled\x1a\x1b\n" +
 	"\aRefused\x12\x10\n" +
 	"\x03why\x18\x01 \x01(\tR\x03whyB\b\n" +
-	"\x06answer2\xf5\x05\n" +
+	"\x06answer2\xce\x06\n" +
 	"\x04Raft\x12N\n" +
 	"\vRequestVote\x12\x1e.raftlog.v1.RequestVoteRequest\x1a\x1f.raftlog.v1.RequestVoteResponse\x12X\n" +
 	"\rAppendEntries\x12 .raftlog.v1.AppendEntriesRequest\x1a!.raftlog.v1.AppendEntriesResponse(\x010\x01\x12^\n" +
@@ -1979,7 +2071,8 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x11AnnounceAddresses\x12$.raftlog.v1.AnnounceAddressesRequest\x1a%.raftlog.v1.AnnounceAddressesResponse\x12H\n" +
 	"\vReadHistory\x12\x1e.raftlog.v1.ReadHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswer\x12N\n" +
 	"\vReadResults\x12\x1e.raftlog.v1.ReadResultsRequest\x1a\x1f.raftlog.v1.ReadResultsResponse\x12J\n" +
-	"\fForwardQuery\x12\x1f.raftlog.v1.ForwardQueryRequest\x1a\x19.raftlog.v1.QueryResponseB8\n" +
+	"\fForwardQuery\x12\x1f.raftlog.v1.ForwardQueryRequest\x1a\x19.raftlog.v1.QueryResponse\x12W\n" +
+	"\x0eReportArchiver\x12!.raftlog.v1.ReportArchiverRequest\x1a\".raftlog.v1.ReportArchiverResponseB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
@@ -1994,97 +2087,104 @@ func file_raftlog_v1_raft_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_raft_proto_rawDescData
 }
 
-var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_raftlog_v1_raft_proto_goTypes = []any{
-	(*ReadResultsRequest)(nil),                // 0: raftlog.v1.ReadResultsRequest
-	(*ReadResultsResponse)(nil),               // 1: raftlog.v1.ReadResultsResponse
-	(*ForwardQueryRequest)(nil),               // 2: raftlog.v1.ForwardQueryRequest
-	(*ReadHistoryRequest)(nil),                // 3: raftlog.v1.ReadHistoryRequest
-	(*RequestVoteRequest)(nil),                // 4: raftlog.v1.RequestVoteRequest
-	(*RequestVoteResponse)(nil),               // 5: raftlog.v1.RequestVoteResponse
-	(*AppendEntriesRequest)(nil),              // 6: raftlog.v1.AppendEntriesRequest
-	(*ReadAnswer)(nil),                        // 7: raftlog.v1.ReadAnswer
-	(*AppendEntriesResponse)(nil),             // 8: raftlog.v1.AppendEntriesResponse
-	(*Conflict)(nil),                          // 9: raftlog.v1.Conflict
-	(*TimeoutNowRequest)(nil),                 // 10: raftlog.v1.TimeoutNowRequest
-	(*TimeoutNowResponse)(nil),                // 11: raftlog.v1.TimeoutNowResponse
-	(*CompareHashRequest)(nil),                // 12: raftlog.v1.CompareHashRequest
-	(*CompareHashResponse)(nil),               // 13: raftlog.v1.CompareHashResponse
-	(*AnnounceAddressesRequest)(nil),          // 14: raftlog.v1.AnnounceAddressesRequest
-	(*AnnounceAddressesResponse)(nil),         // 15: raftlog.v1.AnnounceAddressesResponse
-	(*InstallSnapshotRequest)(nil),            // 16: raftlog.v1.InstallSnapshotRequest
-	(*HistoryOffer)(nil),                      // 17: raftlog.v1.HistoryOffer
-	(*SnapshotManifest)(nil),                  // 18: raftlog.v1.SnapshotManifest
-	(*SnapshotPart)(nil),                      // 19: raftlog.v1.SnapshotPart
-	(*InstallSnapshotResponse)(nil),           // 20: raftlog.v1.InstallSnapshotResponse
-	(*InstallSnapshotResponse_Installed)(nil), // 21: raftlog.v1.InstallSnapshotResponse.Installed
-	(*InstallSnapshotResponse_Refused)(nil),   // 22: raftlog.v1.InstallSnapshotResponse.Refused
-	(*Header)(nil),                            // 23: raftlog.v1.Header
-	(*StateResults)(nil),                      // 24: raftlog.v1.StateResults
-	(*QueryRequest)(nil),                      // 25: raftlog.v1.QueryRequest
-	(*HistoryQuestion)(nil),                   // 26: raftlog.v1.HistoryQuestion
-	(*Entry)(nil),                             // 27: raftlog.v1.Entry
-	(*Member)(nil),                            // 28: raftlog.v1.Member
-	(*OperationTrace)(nil),                    // 29: raftlog.v1.OperationTrace
-	(*Place)(nil),                             // 30: raftlog.v1.Place
-	(*Configuration)(nil),                     // 31: raftlog.v1.Configuration
-	(*Parent)(nil),                            // 32: raftlog.v1.Parent
-	(*HistoryAnswer)(nil),                     // 33: raftlog.v1.HistoryAnswer
-	(*QueryResponse)(nil),                     // 34: raftlog.v1.QueryResponse
+	(*ReportArchiverRequest)(nil),             // 0: raftlog.v1.ReportArchiverRequest
+	(*ReportArchiverResponse)(nil),            // 1: raftlog.v1.ReportArchiverResponse
+	(*ReadResultsRequest)(nil),                // 2: raftlog.v1.ReadResultsRequest
+	(*ReadResultsResponse)(nil),               // 3: raftlog.v1.ReadResultsResponse
+	(*ForwardQueryRequest)(nil),               // 4: raftlog.v1.ForwardQueryRequest
+	(*ReadHistoryRequest)(nil),                // 5: raftlog.v1.ReadHistoryRequest
+	(*RequestVoteRequest)(nil),                // 6: raftlog.v1.RequestVoteRequest
+	(*RequestVoteResponse)(nil),               // 7: raftlog.v1.RequestVoteResponse
+	(*AppendEntriesRequest)(nil),              // 8: raftlog.v1.AppendEntriesRequest
+	(*ReadAnswer)(nil),                        // 9: raftlog.v1.ReadAnswer
+	(*AppendEntriesResponse)(nil),             // 10: raftlog.v1.AppendEntriesResponse
+	(*Conflict)(nil),                          // 11: raftlog.v1.Conflict
+	(*TimeoutNowRequest)(nil),                 // 12: raftlog.v1.TimeoutNowRequest
+	(*TimeoutNowResponse)(nil),                // 13: raftlog.v1.TimeoutNowResponse
+	(*CompareHashRequest)(nil),                // 14: raftlog.v1.CompareHashRequest
+	(*CompareHashResponse)(nil),               // 15: raftlog.v1.CompareHashResponse
+	(*AnnounceAddressesRequest)(nil),          // 16: raftlog.v1.AnnounceAddressesRequest
+	(*AnnounceAddressesResponse)(nil),         // 17: raftlog.v1.AnnounceAddressesResponse
+	(*InstallSnapshotRequest)(nil),            // 18: raftlog.v1.InstallSnapshotRequest
+	(*HistoryOffer)(nil),                      // 19: raftlog.v1.HistoryOffer
+	(*SnapshotManifest)(nil),                  // 20: raftlog.v1.SnapshotManifest
+	(*SnapshotPart)(nil),                      // 21: raftlog.v1.SnapshotPart
+	(*InstallSnapshotResponse)(nil),           // 22: raftlog.v1.InstallSnapshotResponse
+	(*InstallSnapshotResponse_Installed)(nil), // 23: raftlog.v1.InstallSnapshotResponse.Installed
+	(*InstallSnapshotResponse_Refused)(nil),   // 24: raftlog.v1.InstallSnapshotResponse.Refused
+	(*Header)(nil),                            // 25: raftlog.v1.Header
+	(*ArchiverCall)(nil),                      // 26: raftlog.v1.ArchiverCall
+	(*StateResults)(nil),                      // 27: raftlog.v1.StateResults
+	(*QueryRequest)(nil),                      // 28: raftlog.v1.QueryRequest
+	(*HistoryQuestion)(nil),                   // 29: raftlog.v1.HistoryQuestion
+	(*Entry)(nil),                             // 30: raftlog.v1.Entry
+	(*Member)(nil),                            // 31: raftlog.v1.Member
+	(*OperationTrace)(nil),                    // 32: raftlog.v1.OperationTrace
+	(*Place)(nil),                             // 33: raftlog.v1.Place
+	(*Configuration)(nil),                     // 34: raftlog.v1.Configuration
+	(*Parent)(nil),                            // 35: raftlog.v1.Parent
+	(*HistoryAnswer)(nil),                     // 36: raftlog.v1.HistoryAnswer
+	(*QueryResponse)(nil),                     // 37: raftlog.v1.QueryResponse
 }
 var file_raftlog_v1_raft_proto_depIdxs = []int32{
-	23, // 0: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
-	24, // 1: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
-	23, // 2: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
-	25, // 3: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
-	23, // 4: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
-	26, // 5: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	23, // 6: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
-	23, // 7: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
-	23, // 8: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
-	27, // 9: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
-	7,  // 10: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
-	28, // 11: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
-	29, // 12: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
-	23, // 13: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
-	9,  // 14: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
-	23, // 15: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
-	23, // 16: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
-	23, // 17: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
-	23, // 18: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
-	23, // 19: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
-	18, // 20: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
-	19, // 21: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
-	17, // 22: raftlog.v1.InstallSnapshotRequest.history:type_name -> raftlog.v1.HistoryOffer
-	30, // 23: raftlog.v1.HistoryOffer.after:type_name -> raftlog.v1.Place
-	31, // 24: raftlog.v1.HistoryOffer.configuration:type_name -> raftlog.v1.Configuration
-	32, // 25: raftlog.v1.HistoryOffer.parent:type_name -> raftlog.v1.Parent
-	23, // 26: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
-	21, // 27: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
-	22, // 28: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
-	4,  // 29: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
-	6,  // 30: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
-	16, // 31: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
-	10, // 32: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
-	12, // 33: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
-	14, // 34: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
-	3,  // 35: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
-	0,  // 36: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
-	2,  // 37: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
-	5,  // 38: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
-	8,  // 39: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
-	20, // 40: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
-	11, // 41: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
-	13, // 42: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
-	15, // 43: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
-	33, // 44: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
-	1,  // 45: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
-	34, // 46: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
-	38, // [38:47] is the sub-list for method output_type
-	29, // [29:38] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	25, // 0: raftlog.v1.ReportArchiverRequest.header:type_name -> raftlog.v1.Header
+	26, // 1: raftlog.v1.ReportArchiverRequest.call:type_name -> raftlog.v1.ArchiverCall
+	25, // 2: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
+	27, // 3: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
+	25, // 4: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
+	28, // 5: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
+	25, // 6: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
+	29, // 7: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	25, // 8: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
+	25, // 9: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
+	25, // 10: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
+	30, // 11: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
+	9,  // 12: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
+	31, // 13: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
+	32, // 14: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
+	25, // 15: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
+	11, // 16: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
+	25, // 17: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
+	25, // 18: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
+	25, // 19: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
+	25, // 20: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
+	25, // 21: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
+	20, // 22: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
+	21, // 23: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
+	19, // 24: raftlog.v1.InstallSnapshotRequest.history:type_name -> raftlog.v1.HistoryOffer
+	33, // 25: raftlog.v1.HistoryOffer.after:type_name -> raftlog.v1.Place
+	34, // 26: raftlog.v1.HistoryOffer.configuration:type_name -> raftlog.v1.Configuration
+	35, // 27: raftlog.v1.HistoryOffer.parent:type_name -> raftlog.v1.Parent
+	25, // 28: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
+	23, // 29: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
+	24, // 30: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
+	6,  // 31: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
+	8,  // 32: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
+	18, // 33: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
+	12, // 34: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
+	14, // 35: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
+	16, // 36: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
+	5,  // 37: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
+	2,  // 38: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
+	4,  // 39: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
+	0,  // 40: raftlog.v1.Raft.ReportArchiver:input_type -> raftlog.v1.ReportArchiverRequest
+	7,  // 41: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
+	10, // 42: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
+	22, // 43: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
+	13, // 44: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
+	15, // 45: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
+	17, // 46: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
+	36, // 47: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
+	3,  // 48: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
+	37, // 49: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
+	1,  // 50: raftlog.v1.Raft.ReportArchiver:output_type -> raftlog.v1.ReportArchiverResponse
+	41, // [41:51] is the sub-list for method output_type
+	31, // [31:41] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_raft_proto_init() }
@@ -2097,13 +2197,13 @@ func file_raftlog_v1_raft_proto_init() {
 	file_raftlog_v1_operations_proto_init()
 	file_raftlog_v1_replicator_proto_init()
 	file_raftlog_v1_trace_proto_init()
-	file_raftlog_v1_raft_proto_msgTypes[6].OneofWrappers = []any{}
 	file_raftlog_v1_raft_proto_msgTypes[8].OneofWrappers = []any{}
-	file_raftlog_v1_raft_proto_msgTypes[16].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[10].OneofWrappers = []any{}
+	file_raftlog_v1_raft_proto_msgTypes[18].OneofWrappers = []any{
 		(*InstallSnapshotRequest_Offer)(nil),
 		(*InstallSnapshotRequest_Data)(nil),
 	}
-	file_raftlog_v1_raft_proto_msgTypes[20].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[22].OneofWrappers = []any{
 		(*InstallSnapshotResponse_GoOnAt)(nil),
 		(*InstallSnapshotResponse_Received)(nil),
 		(*InstallSnapshotResponse_Installed_)(nil),
@@ -2115,7 +2215,7 @@ func file_raftlog_v1_raft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_raft_proto_rawDesc), len(file_raftlog_v1_raft_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

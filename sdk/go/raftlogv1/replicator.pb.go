@@ -664,7 +664,10 @@ type CopiedOperations struct {
 	// Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions.
 	MoreFollow bool `protobuf:"varint,5,opt,name=more_follow,json=moreFollow,proto3" json:"more_follow,omitempty"`
 	// The source knows that none of its chunks is from before an erasure. Otherwise the receiver applies all erasures again.
-	Audited       bool `protobuf:"varint,6,opt,name=audited,proto3" json:"audited,omitempty"`
+	Audited bool `protobuf:"varint,6,opt,name=audited,proto3" json:"audited,omitempty"`
+	// If the records have holes, the cutoffs that they obey: the last expired index for each prefix. A last hole may end after the range
+	// that was asked for.
+	Cutoffs       map[string]uint64 `protobuf:"bytes,7,rep,name=cutoffs,proto3" json:"cutoffs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +742,13 @@ func (x *CopiedOperations) GetAudited() bool {
 		return x.Audited
 	}
 	return false
+}
+
+func (x *CopiedOperations) GetCutoffs() map[string]uint64 {
+	if x != nil {
+		return x.Cutoffs
+	}
+	return nil
 }
 
 type ReadOwnHistoryRequest struct {
@@ -1703,8 +1713,10 @@ type LookUpSubjectsResponse struct {
 	// The committed operations that were searched, inclusive. Earlier operations were dropped.
 	FirstIndex      uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	SearchedThrough uint64 `protobuf:"varint,3,opt,name=searched_through,json=searchedThrough,proto3" json:"searched_through,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// For each condition, the cutoff of its subject, or 0. Empty if nothing has expired.
+	ExpiredThrough []uint64 `protobuf:"varint,4,rep,packed,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LookUpSubjectsResponse) Reset() {
@@ -1758,6 +1770,13 @@ func (x *LookUpSubjectsResponse) GetSearchedThrough() uint64 {
 	return 0
 }
 
+func (x *LookUpSubjectsResponse) GetExpiredThrough() []uint64 {
+	if x != nil {
+		return x.ExpiredThrough
+	}
+	return nil
+}
+
 type ReplicateLogRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -1778,6 +1797,7 @@ type ReplicateLogRequest struct {
 	//	*ReplicateLogRequest_OutputsWanted
 	//	*ReplicateLogRequest_SealHistory
 	//	*ReplicateLogRequest_Copied
+	//	*ReplicateLogRequest_RejectOldArchivers
 	Message       isReplicateLogRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1964,6 +1984,15 @@ func (x *ReplicateLogRequest) GetCopied() *CopiedOperations {
 	return nil
 }
 
+func (x *ReplicateLogRequest) GetRejectOldArchivers() bool {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_RejectOldArchivers); ok {
+			return x.RejectOldArchivers
+		}
+	}
+	return false
+}
+
 type isReplicateLogRequest_Message interface {
 	isReplicateLogRequest_Message()
 }
@@ -2032,6 +2061,11 @@ type ReplicateLogRequest_Copied struct {
 	Copied *CopiedOperations `protobuf:"bytes,24,opt,name=copied,proto3,oneof"`
 }
 
+type ReplicateLogRequest_RejectOldArchivers struct {
+	// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
+	RejectOldArchivers bool `protobuf:"varint,30,opt,name=reject_old_archivers,json=rejectOldArchivers,proto3,oneof"`
+}
+
 func (*ReplicateLogRequest_Hello) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Start) isReplicateLogRequest_Message() {}
@@ -2063,6 +2097,8 @@ func (*ReplicateLogRequest_OutputsWanted) isReplicateLogRequest_Message() {}
 func (*ReplicateLogRequest_SealHistory) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Copied) isReplicateLogRequest_Message() {}
+
+func (*ReplicateLogRequest_RejectOldArchivers) isReplicateLogRequest_Message() {}
 
 // The first message of the stream.
 type NodeHello struct {
@@ -3212,6 +3248,8 @@ type ConsumersControl struct {
 	//	*ConsumersControl_Handover
 	//	*ConsumersControl_End
 	//	*ConsumersControl_LogTimeMicros
+	//	*ConsumersControl_ReviewExpiry
+	//	*ConsumersControl_OpenGateLogTimeMicros
 	Event         isConsumersControl_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3317,6 +3355,24 @@ func (x *ConsumersControl) GetLogTimeMicros() uint64 {
 	return 0
 }
 
+func (x *ConsumersControl) GetReviewExpiry() *ExpiryReviewRequest {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumersControl_ReviewExpiry); ok {
+			return x.ReviewExpiry
+		}
+	}
+	return nil
+}
+
+func (x *ConsumersControl) GetOpenGateLogTimeMicros() uint64 {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumersControl_OpenGateLogTimeMicros); ok {
+			return x.OpenGateLogTimeMicros
+		}
+	}
+	return 0
+}
+
 type isConsumersControl_Event interface {
 	isConsumersControl_Event()
 }
@@ -3356,6 +3412,16 @@ type ConsumersControl_LogTimeMicros struct {
 	LogTimeMicros uint64 `protobuf:"varint,7,opt,name=log_time_micros,json=logTimeMicros,proto3,oneof"`
 }
 
+type ConsumersControl_ReviewExpiry struct {
+	// Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet.
+	ReviewExpiry *ExpiryReviewRequest `protobuf:"bytes,9,opt,name=review_expiry,json=reviewExpiry,proto3,oneof"`
+}
+
+type ConsumersControl_OpenGateLogTimeMicros struct {
+	// Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes.
+	OpenGateLogTimeMicros uint64 `protobuf:"varint,8,opt,name=open_gate_log_time_micros,json=openGateLogTimeMicros,proto3,oneof"`
+}
+
 func (*ConsumersControl_Load) isConsumersControl_Event() {}
 
 func (*ConsumersControl_Begin) isConsumersControl_Event() {}
@@ -3370,6 +3436,10 @@ func (*ConsumersControl_End) isConsumersControl_Event() {}
 
 func (*ConsumersControl_LogTimeMicros) isConsumersControl_Event() {}
 
+func (*ConsumersControl_ReviewExpiry) isConsumersControl_Event() {}
+
+func (*ConsumersControl_OpenGateLogTimeMicros) isConsumersControl_Event() {}
+
 // What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
 type ConsumersCheckpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3378,7 +3448,9 @@ type ConsumersCheckpoint struct {
 	// At most 1 MiB, in the encoding of the log.
 	Changes []byte `protobuf:"bytes,2,opt,name=changes,proto3" json:"changes,omitempty"`
 	// The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked.
-	Last          bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	Last bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	// Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it.
+	Expiry        []byte `protobuf:"bytes,10,opt,name=expiry,proto3" json:"expiry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3434,6 +3506,155 @@ func (x *ConsumersCheckpoint) GetLast() bool {
 	return false
 }
 
+func (x *ConsumersCheckpoint) GetExpiry() []byte {
+	if x != nil {
+		return x.Expiry
+	}
+	return nil
+}
+
+// The leader asks its replicator to announce these rules, and to propose the cutoffs that are due.
+type ExpiryReviewRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As values of --expire.
+	Rules       []string `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	GraceMicros uint64   `protobuf:"varint,2,opt,name=grace_micros,json=graceMicros,proto3" json:"grace_micros,omitempty"`
+	// The time of the log, as Unix time in microseconds.
+	TimeMicros uint64 `protobuf:"varint,3,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
+	// No cutoff moves for this long, because the node has started recently or the time of the log has jumped.
+	WaitMicros  uint64 `protobuf:"varint,4,opt,name=wait_micros,json=waitMicros,proto3" json:"wait_micros,omitempty"`
+	CommitIndex uint64 `protobuf:"varint,5,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	// The node would append no $expire operation now.
+	Blocked       bool `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiryReviewRequest) Reset() {
+	*x = ExpiryReviewRequest{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiryReviewRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiryReviewRequest) ProtoMessage() {}
+
+func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiryReviewRequest.ProtoReflect.Descriptor instead.
+func (*ExpiryReviewRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ExpiryReviewRequest) GetRules() []string {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *ExpiryReviewRequest) GetGraceMicros() uint64 {
+	if x != nil {
+		return x.GraceMicros
+	}
+	return 0
+}
+
+func (x *ExpiryReviewRequest) GetTimeMicros() uint64 {
+	if x != nil {
+		return x.TimeMicros
+	}
+	return 0
+}
+
+func (x *ExpiryReviewRequest) GetWaitMicros() uint64 {
+	if x != nil {
+		return x.WaitMicros
+	}
+	return 0
+}
+
+func (x *ExpiryReviewRequest) GetCommitIndex() uint64 {
+	if x != nil {
+		return x.CommitIndex
+	}
+	return 0
+}
+
+func (x *ExpiryReviewRequest) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
+type ExpiryReviewResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node ignores the responses of earlier epochs.
+	Epoch         uint64          `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Prefixes      []*PrefixExpiry `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiryReviewResponse) Reset() {
+	*x = ExpiryReviewResponse{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiryReviewResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiryReviewResponse) ProtoMessage() {}
+
+func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiryReviewResponse.ProtoReflect.Descriptor instead.
+func (*ExpiryReviewResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ExpiryReviewResponse) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ExpiryReviewResponse) GetPrefixes() []*PrefixExpiry {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
 // The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
 // them. A later request replaces an earlier request. Sent only after a Progress with last_output.
 type OutputsWanted struct {
@@ -3446,7 +3667,7 @@ type OutputsWanted struct {
 
 func (x *OutputsWanted) Reset() {
 	*x = OutputsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3679,7 @@ func (x *OutputsWanted) String() string {
 func (*OutputsWanted) ProtoMessage() {}
 
 func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3692,7 @@ func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputsWanted.ProtoReflect.Descriptor instead.
 func (*OutputsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OutputsWanted) GetAfter() uint64 {
@@ -3496,7 +3717,7 @@ type EmittedOutputs struct {
 
 func (x *EmittedOutputs) Reset() {
 	*x = EmittedOutputs{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3508,7 +3729,7 @@ func (x *EmittedOutputs) String() string {
 func (*EmittedOutputs) ProtoMessage() {}
 
 func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3521,7 +3742,7 @@ func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmittedOutputs.ProtoReflect.Descriptor instead.
 func (*EmittedOutputs) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *EmittedOutputs) GetAfter() uint64 {
@@ -3560,6 +3781,8 @@ type ReplicateLogResponse struct {
 	//	*ReplicateLogResponse_Checkpoint
 	//	*ReplicateLogResponse_History
 	//	*ReplicateLogResponse_Outputs
+	//	*ReplicateLogResponse_Expiry
+	//	*ReplicateLogResponse_ArchiverCall
 	Message       isReplicateLogResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3567,7 +3790,7 @@ type ReplicateLogResponse struct {
 
 func (x *ReplicateLogResponse) Reset() {
 	*x = ReplicateLogResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3579,7 +3802,7 @@ func (x *ReplicateLogResponse) String() string {
 func (*ReplicateLogResponse) ProtoMessage() {}
 
 func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3592,7 +3815,7 @@ func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateLogResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReplicateLogResponse) GetMessage() isReplicateLogResponse_Message {
@@ -3701,6 +3924,24 @@ func (x *ReplicateLogResponse) GetOutputs() *EmittedOutputs {
 	return nil
 }
 
+func (x *ReplicateLogResponse) GetExpiry() *ExpiryReviewResponse {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogResponse_Expiry); ok {
+			return x.Expiry
+		}
+	}
+	return nil
+}
+
+func (x *ReplicateLogResponse) GetArchiverCall() *ArchiverCall {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogResponse_ArchiverCall); ok {
+			return x.ArchiverCall
+		}
+	}
+	return nil
+}
+
 type isReplicateLogResponse_Message interface {
 	isReplicateLogResponse_Message()
 }
@@ -3749,6 +3990,15 @@ type ReplicateLogResponse_Outputs struct {
 	Outputs *EmittedOutputs `protobuf:"bytes,22,opt,name=outputs,proto3,oneof"`
 }
 
+type ReplicateLogResponse_Expiry struct {
+	Expiry *ExpiryReviewResponse `protobuf:"bytes,23,opt,name=expiry,proto3,oneof"`
+}
+
+type ReplicateLogResponse_ArchiverCall struct {
+	// Only if the request headers of the stream contain raftlog-archiver-calls.
+	ArchiverCall *ArchiverCall `protobuf:"bytes,24,opt,name=archiver_call,json=archiverCall,proto3,oneof"`
+}
+
 func (*ReplicateLogResponse_Position) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Progress) isReplicateLogResponse_Message() {}
@@ -3771,6 +4021,73 @@ func (*ReplicateLogResponse_History) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Outputs) isReplicateLogResponse_Message() {}
 
+func (*ReplicateLogResponse_Expiry) isReplicateLogResponse_Message() {}
+
+func (*ReplicateLogResponse_ArchiverCall) isReplicateLogResponse_Message() {}
+
+// The latest call of an archiver that a process knows of.
+type ArchiverCall struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The archiver does not support feature level 6.
+	Old bool `protobuf:"varint,1,opt,name=old,proto3" json:"old,omitempty"`
+	// Tells people which archiver it is. At most 256 bytes.
+	Name            string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	AgeMilliseconds uint64 `protobuf:"varint,3,opt,name=age_milliseconds,json=ageMilliseconds,proto3" json:"age_milliseconds,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ArchiverCall) Reset() {
+	*x = ArchiverCall{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiverCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiverCall) ProtoMessage() {}
+
+func (x *ArchiverCall) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiverCall.ProtoReflect.Descriptor instead.
+func (*ArchiverCall) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *ArchiverCall) GetOld() bool {
+	if x != nil {
+		return x.Old
+	}
+	return false
+}
+
+func (x *ArchiverCall) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ArchiverCall) GetAgeMilliseconds() uint64 {
+	if x != nil {
+		return x.AgeMilliseconds
+	}
+	return 0
+}
+
 // The answer to ResultsWanted. At most 1 MiB in total, unless a single result is longer.
 type Results struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3781,7 +4098,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +4110,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +4123,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Results) GetResults() []*OperationResult {
@@ -3835,7 +4152,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +4164,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +4177,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OperationResult) GetIndex() uint64 {
@@ -3911,7 +4228,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +4240,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4253,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Place) GetIndex() uint64 {
@@ -4002,7 +4319,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4014,7 +4331,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4027,7 +4344,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Position) GetClusterId() uint64 {
@@ -4165,7 +4482,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4177,7 +4494,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4507,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Progress) GetLastIndex() uint64 {
@@ -4288,7 +4605,7 @@ type SealHistory struct {
 
 func (x *SealHistory) Reset() {
 	*x = SealHistory{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +4617,7 @@ func (x *SealHistory) String() string {
 func (*SealHistory) ProtoMessage() {}
 
 func (x *SealHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +4630,7 @@ func (x *SealHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealHistory.ProtoReflect.Descriptor instead.
 func (*SealHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SealHistory) GetRetainAll() bool {
@@ -4332,7 +4649,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4344,7 +4661,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4357,7 +4674,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -4385,7 +4702,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4397,7 +4714,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4410,7 +4727,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -4459,7 +4776,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4471,7 +4788,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4484,7 +4801,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -4548,7 +4865,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x124\n" +
 	"\x06copied\x18\x04 \x01(\v2\x1c.raftlog.v1.CopiedOperationsR\x06copied\x12/\n" +
 	"\x05range\x18\x05 \x01(\v2\x19.raftlog.v1.EraseResponseR\x05range\x123\n" +
-	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\xd7\x01\n" +
+	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\xd8\x02\n" +
 	"\x10CopiedOperations\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
@@ -4558,7 +4875,11 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\arecords\x18\x04 \x01(\fR\arecords\x12\x1f\n" +
 	"\vmore_follow\x18\x05 \x01(\bR\n" +
 	"moreFollow\x12\x18\n" +
-	"\aaudited\x18\x06 \x01(\bR\aaudited\"m\n" +
+	"\aaudited\x18\x06 \x01(\bR\aaudited\x12C\n" +
+	"\acutoffs\x18\a \x03(\v2).raftlog.v1.CopiedOperations.CutoffsEntryR\acutoffs\x1a:\n" +
+	"\fCutoffsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"m\n" +
 	"\x15ReadOwnHistoryRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"Z\n" +
@@ -4626,12 +4947,13 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\athrough\x18\x02 \x01(\x04R\athrough\x125\n" +
 	"\n" +
 	"conditions\x18\x03 \x03(\v2\x15.raftlog.v1.ConditionR\n" +
-	"conditions\"\x87\x01\n" +
+	"conditions\"\xb0\x01\n" +
 	"\x16LookUpSubjectsResponse\x12!\n" +
 	"\flast_indexes\x18\x01 \x03(\x04R\vlastIndexes\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12)\n" +
-	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\"\xa6\a\n" +
+	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\x12'\n" +
+	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xda\a\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12&\n" +
@@ -4651,7 +4973,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\tconsumers\x18\x14 \x01(\v2\x1c.raftlog.v1.ConsumersControlH\x00R\tconsumers\x12B\n" +
 	"\x0eoutputs_wanted\x18\x16 \x01(\v2\x19.raftlog.v1.OutputsWantedH\x00R\routputsWanted\x12<\n" +
 	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistory\x126\n" +
-	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copiedB\t\n" +
+	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copied\x122\n" +
+	"\x14reject_old_archivers\x18\x1e \x01(\bH\x00R\x12rejectOldArchiversB\t\n" +
 	"\amessage\"\xb2\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
@@ -4735,7 +5058,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\rParkingReport\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\fR\x03set\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xdb\x01\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xdf\x02\n" +
 	"\x10ConsumersControl\x12\x14\n" +
 	"\x04load\x18\x01 \x01(\fH\x00R\x04load\x12\x16\n" +
 	"\x05begin\x18\x02 \x01(\x04H\x00R\x05begin\x12\x1e\n" +
@@ -4743,12 +5066,28 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x04full\x18\x04 \x01(\bH\x00R\x04full\x12\x1c\n" +
 	"\bhandover\x18\x05 \x01(\bH\x00R\bhandover\x12\x12\n" +
 	"\x03end\x18\x06 \x01(\bH\x00R\x03end\x12(\n" +
-	"\x0flog_time_micros\x18\a \x01(\x04H\x00R\rlogTimeMicrosB\a\n" +
-	"\x05event\"Y\n" +
+	"\x0flog_time_micros\x18\a \x01(\x04H\x00R\rlogTimeMicros\x12F\n" +
+	"\rreview_expiry\x18\t \x01(\v2\x1f.raftlog.v1.ExpiryReviewRequestH\x00R\freviewExpiry\x12:\n" +
+	"\x19open_gate_log_time_micros\x18\b \x01(\x04H\x00R\x15openGateLogTimeMicrosB\a\n" +
+	"\x05event\"q\n" +
 	"\x13ConsumersCheckpoint\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\fR\achanges\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\bR\x04last\"%\n" +
+	"\x04last\x18\x03 \x01(\bR\x04last\x12\x16\n" +
+	"\x06expiry\x18\n" +
+	" \x01(\fR\x06expiry\"\xcd\x01\n" +
+	"\x13ExpiryReviewRequest\x12\x14\n" +
+	"\x05rules\x18\x01 \x03(\tR\x05rules\x12!\n" +
+	"\fgrace_micros\x18\x02 \x01(\x04R\vgraceMicros\x12\x1f\n" +
+	"\vtime_micros\x18\x03 \x01(\x04R\n" +
+	"timeMicros\x12\x1f\n" +
+	"\vwait_micros\x18\x04 \x01(\x04R\n" +
+	"waitMicros\x12!\n" +
+	"\fcommit_index\x18\x05 \x01(\x04R\vcommitIndex\x12\x18\n" +
+	"\ablocked\x18\x06 \x01(\bR\ablocked\"b\n" +
+	"\x14ExpiryReviewResponse\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x124\n" +
+	"\bprefixes\x18\x02 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"%\n" +
 	"\rOutputsWanted\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"^\n" +
 	"\x0eEmittedOutputs\x12\x14\n" +
@@ -4756,7 +5095,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"operations\x18\x02 \x01(\fR\n" +
 	"operations\x12\x16\n" +
-	"\x06packed\x18\x03 \x01(\rR\x06packed\"\x87\x05\n" +
+	"\x06packed\x18\x03 \x01(\rR\x06packed\"\x84\x06\n" +
 	"\x14ReplicateLogResponse\x122\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.raftlog.v1.PositionH\x00R\bposition\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x14.raftlog.v1.ProgressH\x00R\bprogress\x12=\n" +
@@ -4771,8 +5110,14 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"checkpoint\x18\x14 \x01(\v2\x1f.raftlog.v1.ConsumersCheckpointH\x00R\n" +
 	"checkpoint\x126\n" +
 	"\ahistory\x18\x15 \x01(\v2\x1a.raftlog.v1.HistoryRequestH\x00R\ahistory\x126\n" +
-	"\aoutputs\x18\x16 \x01(\v2\x1a.raftlog.v1.EmittedOutputsH\x00R\aoutputsB\t\n" +
-	"\amessage\"@\n" +
+	"\aoutputs\x18\x16 \x01(\v2\x1a.raftlog.v1.EmittedOutputsH\x00R\aoutputs\x12:\n" +
+	"\x06expiry\x18\x17 \x01(\v2 .raftlog.v1.ExpiryReviewResponseH\x00R\x06expiry\x12?\n" +
+	"\rarchiver_call\x18\x18 \x01(\v2\x18.raftlog.v1.ArchiverCallH\x00R\farchiverCallB\t\n" +
+	"\amessage\"_\n" +
+	"\fArchiverCall\x12\x10\n" +
+	"\x03old\x18\x01 \x01(\bR\x03old\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
+	"\x10age_milliseconds\x18\x03 \x01(\x04R\x0fageMilliseconds\"@\n" +
 	"\aResults\x125\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.raftlog.v1.OperationResultR\aresults\"\xdf\x01\n" +
 	"\x0fOperationResult\x12\x14\n" +
@@ -4873,7 +5218,7 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(QueryRefusal)(0),                // 0: raftlog.v1.QueryRefusal
 	(*ReadOwnResultsRequest)(nil),    // 1: raftlog.v1.ReadOwnResultsRequest
@@ -4912,168 +5257,178 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*ParkingReport)(nil),            // 34: raftlog.v1.ParkingReport
 	(*ConsumersControl)(nil),         // 35: raftlog.v1.ConsumersControl
 	(*ConsumersCheckpoint)(nil),      // 36: raftlog.v1.ConsumersCheckpoint
-	(*OutputsWanted)(nil),            // 37: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 38: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 39: raftlog.v1.ReplicateLogResponse
-	(*Results)(nil),                  // 40: raftlog.v1.Results
-	(*OperationResult)(nil),          // 41: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 42: raftlog.v1.Place
-	(*Position)(nil),                 // 43: raftlog.v1.Position
-	(*Progress)(nil),                 // 44: raftlog.v1.Progress
-	(*SealHistory)(nil),              // 45: raftlog.v1.SealHistory
-	(*ReadIndexRequest)(nil),         // 46: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 47: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 48: raftlog.v1.QueryRefused
-	nil,                              // 49: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 50: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 51: raftlog.v1.ConsumerFilter
-	(*EraseRequest)(nil),             // 52: raftlog.v1.EraseRequest
-	(*GetErasureRequest)(nil),        // 53: raftlog.v1.GetErasureRequest
-	(*EraseResponse)(nil),            // 54: raftlog.v1.EraseResponse
-	(*MemberErasure)(nil),            // 55: raftlog.v1.MemberErasure
-	(*DeclareConsumerRequest)(nil),   // 56: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 57: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 58: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 59: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 60: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 61: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 62: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 63: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 64: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 65: raftlog.v1.ResetConsumerRequest
-	(*PauseConsumerRequest)(nil),     // 66: raftlog.v1.PauseConsumerRequest
-	(*ResumeConsumerRequest)(nil),    // 67: raftlog.v1.ResumeConsumerRequest
-	(*RedeliverRequest)(nil),         // 68: raftlog.v1.RedeliverRequest
-	(*DeclareConsumerResponse)(nil),  // 69: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 70: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 71: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 72: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 73: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 74: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 75: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 76: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 77: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 78: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerResponse)(nil),    // 79: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerResponse)(nil),   // 80: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverResponse)(nil),        // 81: raftlog.v1.RedeliverResponse
-	(*Condition)(nil),                // 82: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 83: raftlog.v1.OperationTrace
-	(*ExecutorStatus)(nil),           // 84: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 85: raftlog.v1.ExecutionOutcome
-	(*KeptHistory)(nil),              // 86: raftlog.v1.KeptHistory
-	(*ListParkedRequest)(nil),        // 87: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 88: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 89: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 90: raftlog.v1.ControlExecutionResponse
+	(*ExpiryReviewRequest)(nil),      // 37: raftlog.v1.ExpiryReviewRequest
+	(*ExpiryReviewResponse)(nil),     // 38: raftlog.v1.ExpiryReviewResponse
+	(*OutputsWanted)(nil),            // 39: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 40: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 41: raftlog.v1.ReplicateLogResponse
+	(*ArchiverCall)(nil),             // 42: raftlog.v1.ArchiverCall
+	(*Results)(nil),                  // 43: raftlog.v1.Results
+	(*OperationResult)(nil),          // 44: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 45: raftlog.v1.Place
+	(*Position)(nil),                 // 46: raftlog.v1.Position
+	(*Progress)(nil),                 // 47: raftlog.v1.Progress
+	(*SealHistory)(nil),              // 48: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 49: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 50: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 51: raftlog.v1.QueryRefused
+	nil,                              // 52: raftlog.v1.CopiedOperations.CutoffsEntry
+	nil,                              // 53: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 54: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 55: raftlog.v1.ConsumerFilter
+	(*EraseRequest)(nil),             // 56: raftlog.v1.EraseRequest
+	(*GetErasureRequest)(nil),        // 57: raftlog.v1.GetErasureRequest
+	(*EraseResponse)(nil),            // 58: raftlog.v1.EraseResponse
+	(*MemberErasure)(nil),            // 59: raftlog.v1.MemberErasure
+	(*DeclareConsumerRequest)(nil),   // 60: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 61: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 62: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 63: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 64: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 65: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 66: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 67: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 68: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 69: raftlog.v1.ResetConsumerRequest
+	(*PauseConsumerRequest)(nil),     // 70: raftlog.v1.PauseConsumerRequest
+	(*ResumeConsumerRequest)(nil),    // 71: raftlog.v1.ResumeConsumerRequest
+	(*RedeliverRequest)(nil),         // 72: raftlog.v1.RedeliverRequest
+	(*DeclareConsumerResponse)(nil),  // 73: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 74: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 75: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 76: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 77: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 78: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 79: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 80: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 81: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 82: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerResponse)(nil),    // 83: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerResponse)(nil),   // 84: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverResponse)(nil),        // 85: raftlog.v1.RedeliverResponse
+	(*Condition)(nil),                // 86: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 87: raftlog.v1.OperationTrace
+	(*PrefixExpiry)(nil),             // 88: raftlog.v1.PrefixExpiry
+	(*ExecutorStatus)(nil),           // 89: raftlog.v1.ExecutorStatus
+	(ExecutionOutcome)(0),            // 90: raftlog.v1.ExecutionOutcome
+	(*KeptHistory)(nil),              // 91: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 92: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 93: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 94: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 95: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	50, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	54, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
 	4,  // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	51, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	52, // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
-	53, // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
+	55, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	56, // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
+	57, // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
 	6,  // 5: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
 	7,  // 6: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
-	54, // 7: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
-	55, // 8: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
-	4,  // 9: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	5,  // 10: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	12, // 11: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	56, // 12: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	57, // 13: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	58, // 14: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	59, // 15: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	60, // 16: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	61, // 17: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	62, // 18: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	63, // 19: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	64, // 20: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	65, // 21: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	66, // 22: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
-	67, // 23: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
-	68, // 24: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
-	69, // 25: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	70, // 26: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	71, // 27: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	72, // 28: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	73, // 29: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	74, // 30: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	75, // 31: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	76, // 32: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	77, // 33: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	78, // 34: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	79, // 35: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
-	80, // 36: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
-	81, // 37: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
-	49, // 38: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	82, // 39: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	19, // 40: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	21, // 41: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	22, // 42: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	29, // 43: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	25, // 44: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	27, // 45: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	28, // 46: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	30, // 47: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	31, // 48: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	32, // 49: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	33, // 50: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	23, // 51: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	35, // 52: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	37, // 53: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	45, // 54: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	7,  // 55: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
-	20, // 56: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	26, // 57: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	42, // 58: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	24, // 59: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	83, // 60: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	83, // 61: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	42, // 62: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	26, // 63: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	43, // 64: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	44, // 65: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	46, // 66: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	27, // 67: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	47, // 68: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	40, // 69: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	84, // 70: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	34, // 71: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	36, // 72: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	3,  // 73: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	38, // 74: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	41, // 75: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	85, // 76: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	42, // 77: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	42, // 78: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	42, // 79: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	86, // 80: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	48, // 81: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 82: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	18, // 83: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	14, // 84: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	16, // 85: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	87, // 86: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	88, // 87: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	11, // 88: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	8,  // 89: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	9,  // 90: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	1,  // 91: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	39, // 92: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	15, // 93: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	17, // 94: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	89, // 95: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	90, // 96: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	13, // 97: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	5,  // 98: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	10, // 99: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	2,  // 100: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	92, // [92:101] is the sub-list for method output_type
-	83, // [83:92] is the sub-list for method input_type
-	83, // [83:83] is the sub-list for extension type_name
-	83, // [83:83] is the sub-list for extension extendee
-	0,  // [0:83] is the sub-list for field type_name
+	58, // 7: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
+	59, // 8: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
+	52, // 9: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
+	4,  // 10: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	5,  // 11: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	12, // 12: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	60, // 13: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	61, // 14: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	62, // 15: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	63, // 16: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	64, // 17: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	65, // 18: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	66, // 19: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	67, // 20: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	68, // 21: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	69, // 22: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	70, // 23: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
+	71, // 24: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
+	72, // 25: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
+	73, // 26: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	74, // 27: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	75, // 28: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	76, // 29: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	77, // 30: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	78, // 31: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	79, // 32: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	80, // 33: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	81, // 34: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	82, // 35: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	83, // 36: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
+	84, // 37: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
+	85, // 38: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
+	53, // 39: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	86, // 40: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	19, // 41: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	21, // 42: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	22, // 43: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
+	29, // 44: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	25, // 45: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	27, // 46: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	28, // 47: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	30, // 48: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	31, // 49: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	32, // 50: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	33, // 51: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	23, // 52: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	35, // 53: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	39, // 54: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	48, // 55: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	7,  // 56: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	20, // 57: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	26, // 58: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	45, // 59: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	24, // 60: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	87, // 61: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	87, // 62: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	45, // 63: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	26, // 64: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	37, // 65: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
+	88, // 66: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	46, // 67: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	47, // 68: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	49, // 69: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	27, // 70: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	50, // 71: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	43, // 72: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	89, // 73: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	34, // 74: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	36, // 75: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	3,  // 76: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	40, // 77: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	38, // 78: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
+	42, // 79: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
+	44, // 80: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	90, // 81: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	45, // 82: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	45, // 83: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	45, // 84: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	91, // 85: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	51, // 86: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	0,  // 87: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	18, // 88: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	14, // 89: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	16, // 90: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	92, // 91: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	93, // 92: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	11, // 93: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	8,  // 94: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	9,  // 95: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	1,  // 96: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	41, // 97: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	15, // 98: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	17, // 99: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	94, // 100: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	95, // 101: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	13, // 102: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	5,  // 103: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	10, // 104: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	2,  // 105: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	97, // [97:106] is the sub-list for method output_type
+	88, // [88:97] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -5149,6 +5504,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_OutputsWanted)(nil),
 		(*ReplicateLogRequest_SealHistory)(nil),
 		(*ReplicateLogRequest_Copied)(nil),
+		(*ReplicateLogRequest_RejectOldArchivers)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[20].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
@@ -5166,8 +5522,10 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_Handover)(nil),
 		(*ConsumersControl_End)(nil),
 		(*ConsumersControl_LogTimeMicros)(nil),
+		(*ConsumersControl_ReviewExpiry)(nil),
+		(*ConsumersControl_OpenGateLogTimeMicros)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[38].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
 		(*ReplicateLogResponse_ReadIndex)(nil),
@@ -5179,15 +5537,17 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_Checkpoint)(nil),
 		(*ReplicateLogResponse_History)(nil),
 		(*ReplicateLogResponse_Outputs)(nil),
+		(*ReplicateLogResponse_Expiry)(nil),
+		(*ReplicateLogResponse_ArchiverCall)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   49,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -82,6 +82,128 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{0}
 }
 
+type ExpiryObstacleKind int32
+
+const (
+	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_UNSPECIFIED ExpiryObstacleKind = 0
+	// The cluster is below feature level 6.
+	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL ExpiryObstacleKind = 1
+	// A member lacks --retain-all, or has an executor.
+	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE ExpiryObstacleKind = 2
+	// An archiver that does not support feature level 6 has called recently.
+	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER ExpiryObstacleKind = 3
+	// The leader's replicator is not connected, or has not reported yet.
+	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_NO_REPLICATOR ExpiryObstacleKind = 4
+)
+
+// Enum value maps for ExpiryObstacleKind.
+var (
+	ExpiryObstacleKind_name = map[int32]string{
+		0: "EXPIRY_OBSTACLE_KIND_UNSPECIFIED",
+		1: "EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL",
+		2: "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE",
+		3: "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER",
+		4: "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR",
+	}
+	ExpiryObstacleKind_value = map[string]int32{
+		"EXPIRY_OBSTACLE_KIND_UNSPECIFIED":    0,
+		"EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL":  1,
+		"EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE": 2,
+		"EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER":   3,
+		"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR":  4,
+	}
+)
+
+func (x ExpiryObstacleKind) Enum() *ExpiryObstacleKind {
+	p := new(ExpiryObstacleKind)
+	*p = x
+	return p
+}
+
+func (x ExpiryObstacleKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ExpiryObstacleKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_status_proto_enumTypes[1].Descriptor()
+}
+
+func (ExpiryObstacleKind) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_status_proto_enumTypes[1]
+}
+
+func (x ExpiryObstacleKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ExpiryObstacleKind.Descriptor instead.
+func (ExpiryObstacleKind) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+}
+
+type PrefixExpiryState int32
+
+const (
+	// The rule is not in the log yet, or ExpiryStatus has an obstacle.
+	PrefixExpiryState_PREFIX_EXPIRY_STATE_UNSPECIFIED PrefixExpiryState = 0
+	// The rule is new or shorter, and acts at next_time_micros.
+	PrefixExpiryState_PREFIX_EXPIRY_STATE_ANNOUNCED PrefixExpiryState = 1
+	// The rule is not new, but waits until next_time_micros, because the leader has started recently or the time of the log has jumped.
+	PrefixExpiryState_PREFIX_EXPIRY_STATE_WAITING PrefixExpiryState = 2
+	PrefixExpiryState_PREFIX_EXPIRY_STATE_ACTIVE  PrefixExpiryState = 3
+	// The prefix has no rule any more. Its cutoff stays.
+	PrefixExpiryState_PREFIX_EXPIRY_STATE_RETIRED PrefixExpiryState = 4
+	// The rule cannot act, because 256 other prefixes have cutoffs.
+	PrefixExpiryState_PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES PrefixExpiryState = 5
+)
+
+// Enum value maps for PrefixExpiryState.
+var (
+	PrefixExpiryState_name = map[int32]string{
+		0: "PREFIX_EXPIRY_STATE_UNSPECIFIED",
+		1: "PREFIX_EXPIRY_STATE_ANNOUNCED",
+		2: "PREFIX_EXPIRY_STATE_WAITING",
+		3: "PREFIX_EXPIRY_STATE_ACTIVE",
+		4: "PREFIX_EXPIRY_STATE_RETIRED",
+		5: "PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES",
+	}
+	PrefixExpiryState_value = map[string]int32{
+		"PREFIX_EXPIRY_STATE_UNSPECIFIED":       0,
+		"PREFIX_EXPIRY_STATE_ANNOUNCED":         1,
+		"PREFIX_EXPIRY_STATE_WAITING":           2,
+		"PREFIX_EXPIRY_STATE_ACTIVE":            3,
+		"PREFIX_EXPIRY_STATE_RETIRED":           4,
+		"PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES": 5,
+	}
+)
+
+func (x PrefixExpiryState) Enum() *PrefixExpiryState {
+	p := new(PrefixExpiryState)
+	*p = x
+	return p
+}
+
+func (x PrefixExpiryState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PrefixExpiryState) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_status_proto_enumTypes[2].Descriptor()
+}
+
+func (PrefixExpiryState) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_status_proto_enumTypes[2]
+}
+
+func (x PrefixExpiryState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PrefixExpiryState.Descriptor instead.
+func (PrefixExpiryState) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+}
+
 // Whether a member has every operation from NodeStatus.first_index on.
 type HistoryState int32
 
@@ -138,11 +260,11 @@ func (x HistoryState) String() string {
 }
 
 func (HistoryState) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[1].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[3].Descriptor()
 }
 
 func (HistoryState) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[1]
+	return &file_raftlog_v1_status_proto_enumTypes[3]
 }
 
 func (x HistoryState) Number() protoreflect.EnumNumber {
@@ -151,7 +273,7 @@ func (x HistoryState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HistoryState.Descriptor instead.
 func (HistoryState) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
 }
 
 type NotReadyKind int32
@@ -208,11 +330,11 @@ func (x NotReadyKind) String() string {
 }
 
 func (NotReadyKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[2].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[4].Descriptor()
 }
 
 func (NotReadyKind) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[2]
+	return &file_raftlog_v1_status_proto_enumTypes[4]
 }
 
 func (x NotReadyKind) Number() protoreflect.EnumNumber {
@@ -221,7 +343,7 @@ func (x NotReadyKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NotReadyKind.Descriptor instead.
 func (NotReadyKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
 }
 
 type FeatureLevelWaitKind int32
@@ -276,11 +398,11 @@ func (x FeatureLevelWaitKind) String() string {
 }
 
 func (FeatureLevelWaitKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[3].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[5].Descriptor()
 }
 
 func (FeatureLevelWaitKind) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[3]
+	return &file_raftlog_v1_status_proto_enumTypes[5]
 }
 
 func (x FeatureLevelWaitKind) Number() protoreflect.EnumNumber {
@@ -289,7 +411,7 @@ func (x FeatureLevelWaitKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FeatureLevelWaitKind.Descriptor instead.
 func (FeatureLevelWaitKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
 }
 
 type ExecutionPace int32
@@ -330,11 +452,11 @@ func (x ExecutionPace) String() string {
 }
 
 func (ExecutionPace) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[4].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[6].Descriptor()
 }
 
 func (ExecutionPace) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[4]
+	return &file_raftlog_v1_status_proto_enumTypes[6]
 }
 
 func (x ExecutionPace) Number() protoreflect.EnumNumber {
@@ -343,7 +465,7 @@ func (x ExecutionPace) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExecutionPace.Descriptor instead.
 func (ExecutionPace) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
 }
 
 // A node's view of itself and of its cluster. Indexes are operation indexes, unless their name contains log.
@@ -443,7 +565,11 @@ type NodeStatus struct {
 	// log has not followed a jump of those clocks. Absent from old versions.
 	LogTimeOffsetMicros *int64 `protobuf:"zigzag64,53,opt,name=log_time_offset_micros,json=logTimeOffsetMicros,proto3,oneof" json:"log_time_offset_micros,omitempty"`
 	// Absent if the member drops old operations, and from old versions, which have their history in the node's log.
-	History       *HistoryStatus `protobuf:"bytes,54,opt,name=history,proto3" json:"history,omitempty"`
+	History *HistoryStatus `protobuf:"bytes,54,opt,name=history,proto3" json:"history,omitempty"`
+	// Absent while the features of level 6 may be used, and from old versions.
+	FeatureGate *FeatureGateStatus `protobuf:"bytes,70,opt,name=feature_gate,json=featureGate,proto3" json:"feature_gate,omitempty"`
+	// Absent if the node has no --expire and knows of no cutoff, and from old versions.
+	Expiry        *ExpiryStatus `protobuf:"bytes,60,opt,name=expiry,proto3" json:"expiry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -856,6 +982,352 @@ func (x *NodeStatus) GetHistory() *HistoryStatus {
 	return nil
 }
 
+func (x *NodeStatus) GetFeatureGate() *FeatureGateStatus {
+	if x != nil {
+		return x.FeatureGate
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetExpiry() *ExpiryStatus {
+	if x != nil {
+		return x.Expiry
+	}
+	return nil
+}
+
+// Expiry by prefix. The leader's rules apply, so other members report only configured_rules and grace_milliseconds.
+type ExpiryStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The values of this node's --expire and --expire-grace.
+	ConfiguredRules   []string `protobuf:"bytes,1,rep,name=configured_rules,json=configuredRules,proto3" json:"configured_rules,omitempty"`
+	GraceMilliseconds uint64   `protobuf:"varint,2,opt,name=grace_milliseconds,json=graceMilliseconds,proto3" json:"grace_milliseconds,omitempty"`
+	// Why the leader applies no rule now; absent if it does.
+	Obstacle *ExpiryObstacle `protobuf:"bytes,3,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// Each prefix that has a rule or a cutoff, in ascending order. Empty while the leader's replicator has not reported.
+	Prefixes      []*PrefixExpiry `protobuf:"bytes,4,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiryStatus) Reset() {
+	*x = ExpiryStatus{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiryStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiryStatus) ProtoMessage() {}
+
+func (x *ExpiryStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiryStatus.ProtoReflect.Descriptor instead.
+func (*ExpiryStatus) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ExpiryStatus) GetConfiguredRules() []string {
+	if x != nil {
+		return x.ConfiguredRules
+	}
+	return nil
+}
+
+func (x *ExpiryStatus) GetGraceMilliseconds() uint64 {
+	if x != nil {
+		return x.GraceMilliseconds
+	}
+	return 0
+}
+
+func (x *ExpiryStatus) GetObstacle() *ExpiryObstacle {
+	if x != nil {
+		return x.Obstacle
+	}
+	return nil
+}
+
+func (x *ExpiryStatus) GetPrefixes() []*PrefixExpiry {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+type ExpiryObstacle struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Later versions may add kinds.
+	Kind ExpiryObstacleKind `protobuf:"varint,1,opt,name=kind,proto3,enum=raftlog.v1.ExpiryObstacleKind" json:"kind,omitempty"`
+	// One line, for people, which says what to do. Its wording may change.
+	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiryObstacle) Reset() {
+	*x = ExpiryObstacle{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiryObstacle) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiryObstacle) ProtoMessage() {}
+
+func (x *ExpiryObstacle) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiryObstacle.ProtoReflect.Descriptor instead.
+func (*ExpiryObstacle) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExpiryObstacle) GetKind() ExpiryObstacleKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_UNSPECIFIED
+}
+
+func (x *ExpiryObstacle) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+// The expiry of one prefix, as the leader last examined it. Times are those of the log, as Unix time in microseconds.
+type PrefixExpiry struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// Later versions may add states.
+	State PrefixExpiryState `protobuf:"varint,2,opt,name=state,proto3,enum=raftlog.v1.PrefixExpiryState" json:"state,omitempty"`
+	// The rule as the value of --expire, and its ages. Empty and 0 for a retired prefix.
+	Rule                 string  `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
+	AfterMilliseconds    uint64  `protobuf:"varint,4,opt,name=after_milliseconds,json=afterMilliseconds,proto3" json:"after_milliseconds,omitempty"`
+	AtLatestMilliseconds *uint64 `protobuf:"varint,5,opt,name=at_latest_milliseconds,json=atLatestMilliseconds,proto3,oneof" json:"at_latest_milliseconds,omitempty"`
+	// The cutoff: the index of the last expired operation; 0 if none has expired.
+	ExpiredThrough uint64 `protobuf:"varint,6,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	// The operations that have expired since the prefix got its rule.
+	ExpiredOperations uint64 `protobuf:"varint,7,opt,name=expired_operations,json=expiredOperations,proto3" json:"expired_operations,omitempty"`
+	// The bytes by which expiry of this prefix has shrunk the chunks of the leader's replicator.
+	FreedBytes uint64 `protobuf:"varint,8,opt,name=freed_bytes,json=freedBytes,proto3" json:"freed_bytes,omitempty"`
+	// The earliest time at which the cutoff moves again. During a grace period, that is its end.
+	NextTimeMicros uint64 `protobuf:"varint,9,opt,name=next_time_micros,json=nextTimeMicros,proto3" json:"next_time_micros,omitempty"`
+	// The kept operations that will be old enough at that time. Absent until they are counted.
+	NextOperations *uint64 `protobuf:"varint,10,opt,name=next_operations,json=nextOperations,proto3,oneof" json:"next_operations,omitempty"`
+	// Absent unless a consumer keeps operations that are old enough from expiring.
+	Hold *ExpiryHold `protobuf:"bytes,11,opt,name=hold,proto3" json:"hold,omitempty"`
+	// The operations that the second age has taken before a consumer had finished them, since this leader began to serve consumers. An
+	// operation counts once for each such consumer.
+	UnfinishedOperations uint64 `protobuf:"varint,12,opt,name=unfinished_operations,json=unfinishedOperations,proto3" json:"unfinished_operations,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *PrefixExpiry) Reset() {
+	*x = PrefixExpiry{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrefixExpiry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrefixExpiry) ProtoMessage() {}
+
+func (x *PrefixExpiry) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrefixExpiry.ProtoReflect.Descriptor instead.
+func (*PrefixExpiry) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PrefixExpiry) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *PrefixExpiry) GetState() PrefixExpiryState {
+	if x != nil {
+		return x.State
+	}
+	return PrefixExpiryState_PREFIX_EXPIRY_STATE_UNSPECIFIED
+}
+
+func (x *PrefixExpiry) GetRule() string {
+	if x != nil {
+		return x.Rule
+	}
+	return ""
+}
+
+func (x *PrefixExpiry) GetAfterMilliseconds() uint64 {
+	if x != nil {
+		return x.AfterMilliseconds
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetAtLatestMilliseconds() uint64 {
+	if x != nil && x.AtLatestMilliseconds != nil {
+		return *x.AtLatestMilliseconds
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetExpiredThrough() uint64 {
+	if x != nil {
+		return x.ExpiredThrough
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetExpiredOperations() uint64 {
+	if x != nil {
+		return x.ExpiredOperations
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetFreedBytes() uint64 {
+	if x != nil {
+		return x.FreedBytes
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetNextTimeMicros() uint64 {
+	if x != nil {
+		return x.NextTimeMicros
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetNextOperations() uint64 {
+	if x != nil && x.NextOperations != nil {
+		return *x.NextOperations
+	}
+	return 0
+}
+
+func (x *PrefixExpiry) GetHold() *ExpiryHold {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *PrefixExpiry) GetUnfinishedOperations() uint64 {
+	if x != nil {
+		return x.UnfinishedOperations
+	}
+	return 0
+}
+
+// The consumer that holds a cutoff back the most.
+type ExpiryHold struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// The oldest operation that it keeps from expiring. Clients that may read this operation get its subject that way.
+	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// How long ago that operation reached the age of the rule.
+	HeldMilliseconds uint64 `protobuf:"varint,3,opt,name=held_milliseconds,json=heldMilliseconds,proto3" json:"held_milliseconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ExpiryHold) Reset() {
+	*x = ExpiryHold{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiryHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiryHold) ProtoMessage() {}
+
+func (x *ExpiryHold) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiryHold.ProtoReflect.Descriptor instead.
+func (*ExpiryHold) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ExpiryHold) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *ExpiryHold) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ExpiryHold) GetHeldMilliseconds() uint64 {
+	if x != nil {
+		return x.HeldMilliseconds
+	}
+	return 0
+}
+
 // The history of a member that keeps all operations.
 type HistoryStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -877,7 +1349,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -889,7 +1361,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -902,7 +1374,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HistoryStatus) GetState() HistoryState {
@@ -986,7 +1458,7 @@ type KeptHistory struct {
 
 func (x *KeptHistory) Reset() {
 	*x = KeptHistory{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1470,7 @@ func (x *KeptHistory) String() string {
 func (*KeptHistory) ProtoMessage() {}
 
 func (x *KeptHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1483,7 @@ func (x *KeptHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptHistory.ProtoReflect.Descriptor instead.
 func (*KeptHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *KeptHistory) GetKeptThrough() uint64 {
@@ -1111,7 +1583,7 @@ type NotReadyReason struct {
 
 func (x *NotReadyReason) Reset() {
 	*x = NotReadyReason{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1595,7 @@ func (x *NotReadyReason) String() string {
 func (*NotReadyReason) ProtoMessage() {}
 
 func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1608,7 @@ func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotReadyReason.ProtoReflect.Descriptor instead.
 func (*NotReadyReason) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NotReadyReason) GetKind() NotReadyKind {
@@ -1151,6 +1623,61 @@ func (x *NotReadyReason) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+// The features of level 6 wait for that level, or for an old archiver.
+type FeatureGateStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One line, for people, about the old archiver. Empty below feature level 6. Only the leader knows of all archivers.
+	OldArchiver string `protobuf:"bytes,1,opt,name=old_archiver,json=oldArchiver,proto3" json:"old_archiver,omitempty"`
+	// The flags of this node and its replicator that have no effect meanwhile.
+	WaitingFlags  []string `protobuf:"bytes,2,rep,name=waiting_flags,json=waitingFlags,proto3" json:"waiting_flags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FeatureGateStatus) Reset() {
+	*x = FeatureGateStatus{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FeatureGateStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FeatureGateStatus) ProtoMessage() {}
+
+func (x *FeatureGateStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FeatureGateStatus.ProtoReflect.Descriptor instead.
+func (*FeatureGateStatus) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FeatureGateStatus) GetOldArchiver() string {
+	if x != nil {
+		return x.OldArchiver
+	}
+	return ""
+}
+
+func (x *FeatureGateStatus) GetWaitingFlags() []string {
+	if x != nil {
+		return x.WaitingFlags
+	}
+	return nil
 }
 
 type FeatureLevelWait struct {
@@ -1169,7 +1696,7 @@ type FeatureLevelWait struct {
 
 func (x *FeatureLevelWait) Reset() {
 	*x = FeatureLevelWait{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1708,7 @@ func (x *FeatureLevelWait) String() string {
 func (*FeatureLevelWait) ProtoMessage() {}
 
 func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1721,7 @@ func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeatureLevelWait.ProtoReflect.Descriptor instead.
 func (*FeatureLevelWait) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FeatureLevelWait) GetKind() FeatureLevelWaitKind {
@@ -1237,7 +1764,7 @@ type SnapshotFailure struct {
 
 func (x *SnapshotFailure) Reset() {
 	*x = SnapshotFailure{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1776,7 @@ func (x *SnapshotFailure) String() string {
 func (*SnapshotFailure) ProtoMessage() {}
 
 func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1789,7 @@ func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotFailure.ProtoReflect.Descriptor instead.
 func (*SnapshotFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SnapshotFailure) GetMessage() string {
@@ -1293,7 +1820,7 @@ type UnreachableMember struct {
 
 func (x *UnreachableMember) Reset() {
 	*x = UnreachableMember{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1832,7 @@ func (x *UnreachableMember) String() string {
 func (*UnreachableMember) ProtoMessage() {}
 
 func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1845,7 @@ func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreachableMember.ProtoReflect.Descriptor instead.
 func (*UnreachableMember) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UnreachableMember) GetMemberId() uint64 {
@@ -1361,7 +1888,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1900,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1913,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Leader) GetMemberId() uint64 {
@@ -1438,7 +1965,7 @@ type MemberProgress struct {
 
 func (x *MemberProgress) Reset() {
 	*x = MemberProgress{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1977,7 @@ func (x *MemberProgress) String() string {
 func (*MemberProgress) ProtoMessage() {}
 
 func (x *MemberProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1990,7 @@ func (x *MemberProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberProgress.ProtoReflect.Descriptor instead.
 func (*MemberProgress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MemberProgress) GetMemberId() uint64 {
@@ -1579,7 +2106,7 @@ type ReplicatorStatus struct {
 
 func (x *ReplicatorStatus) Reset() {
 	*x = ReplicatorStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[9]
+	mi := &file_raftlog_v1_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +2118,7 @@ func (x *ReplicatorStatus) String() string {
 func (*ReplicatorStatus) ProtoMessage() {}
 
 func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[9]
+	mi := &file_raftlog_v1_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +2131,7 @@ func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatorStatus.ProtoReflect.Descriptor instead.
 func (*ReplicatorStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReplicatorStatus) GetConnected() bool {
@@ -1707,7 +2234,7 @@ type ExecutionBacklog struct {
 
 func (x *ExecutionBacklog) Reset() {
 	*x = ExecutionBacklog{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[10]
+	mi := &file_raftlog_v1_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1719,7 +2246,7 @@ func (x *ExecutionBacklog) String() string {
 func (*ExecutionBacklog) ProtoMessage() {}
 
 func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[10]
+	mi := &file_raftlog_v1_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1732,7 +2259,7 @@ func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecutionBacklog.ProtoReflect.Descriptor instead.
 func (*ExecutionBacklog) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExecutionBacklog) GetPace() ExecutionPace {
@@ -1768,7 +2295,7 @@ var File_raftlog_v1_status_proto protoreflect.FileDescriptor
 const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x17raftlog/v1/status.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xc8\x11\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xbc\x12\n" +
 	"\n" +
 	"NodeStatus\x12\x1d\n" +
 	"\n" +
@@ -1838,9 +2365,41 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x0fattributes_from\x183 \x01(\x04R\x0eattributesFrom\x12'\n" +
 	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x128\n" +
 	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01\x123\n" +
-	"\ahistory\x186 \x01(\v2\x19.raftlog.v1.HistoryStatusR\ahistoryB\x0e\n" +
+	"\ahistory\x186 \x01(\v2\x19.raftlog.v1.HistoryStatusR\ahistory\x12@\n" +
+	"\ffeature_gate\x18F \x01(\v2\x1d.raftlog.v1.FeatureGateStatusR\vfeatureGate\x120\n" +
+	"\x06expiry\x18< \x01(\v2\x18.raftlog.v1.ExpiryStatusR\x06expiryB\x0e\n" +
 	"\f_commit_hashB\x19\n" +
-	"\x17_log_time_offset_micros\"\xab\x02\n" +
+	"\x17_log_time_offset_micros\"\xd6\x01\n" +
+	"\fExpiryStatus\x12)\n" +
+	"\x10configured_rules\x18\x01 \x03(\tR\x0fconfiguredRules\x12-\n" +
+	"\x12grace_milliseconds\x18\x02 \x01(\x04R\x11graceMilliseconds\x126\n" +
+	"\bobstacle\x18\x03 \x01(\v2\x1a.raftlog.v1.ExpiryObstacleR\bobstacle\x124\n" +
+	"\bprefixes\x18\x04 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"^\n" +
+	"\x0eExpiryObstacle\x122\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1e.raftlog.v1.ExpiryObstacleKindR\x04kind\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xba\x04\n" +
+	"\fPrefixExpiry\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x123\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1d.raftlog.v1.PrefixExpiryStateR\x05state\x12\x12\n" +
+	"\x04rule\x18\x03 \x01(\tR\x04rule\x12-\n" +
+	"\x12after_milliseconds\x18\x04 \x01(\x04R\x11afterMilliseconds\x129\n" +
+	"\x16at_latest_milliseconds\x18\x05 \x01(\x04H\x00R\x14atLatestMilliseconds\x88\x01\x01\x12'\n" +
+	"\x0fexpired_through\x18\x06 \x01(\x04R\x0eexpiredThrough\x12-\n" +
+	"\x12expired_operations\x18\a \x01(\x04R\x11expiredOperations\x12\x1f\n" +
+	"\vfreed_bytes\x18\b \x01(\x04R\n" +
+	"freedBytes\x12(\n" +
+	"\x10next_time_micros\x18\t \x01(\x04R\x0enextTimeMicros\x12,\n" +
+	"\x0fnext_operations\x18\n" +
+	" \x01(\x04H\x01R\x0enextOperations\x88\x01\x01\x12*\n" +
+	"\x04hold\x18\v \x01(\v2\x16.raftlog.v1.ExpiryHoldR\x04hold\x123\n" +
+	"\x15unfinished_operations\x18\f \x01(\x04R\x14unfinishedOperationsB\x19\n" +
+	"\x17_at_latest_millisecondsB\x12\n" +
+	"\x10_next_operations\"k\n" +
+	"\n" +
+	"ExpiryHold\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12+\n" +
+	"\x11held_milliseconds\x18\x03 \x01(\x04R\x10heldMilliseconds\"\xab\x02\n" +
 	"\rHistoryStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.raftlog.v1.HistoryStateR\x05state\x12+\n" +
 	"\x04kept\x18\x02 \x01(\v2\x17.raftlog.v1.KeptHistoryR\x04kept\x12%\n" +
@@ -1867,7 +2426,10 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x11scrub_time_micros\x18\f \x01(\x04R\x0fscrubTimeMicros\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.raftlog.v1.NotReadyKindR\x04kind\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xad\x01\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"[\n" +
+	"\x11FeatureGateStatus\x12!\n" +
+	"\fold_archiver\x18\x01 \x01(\tR\voldArchiver\x12#\n" +
+	"\rwaiting_flags\x18\x02 \x03(\tR\fwaitingFlags\"\xad\x01\n" +
 	"\x10FeatureLevelWait\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .raftlog.v1.FeatureLevelWaitKindR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x125\n" +
@@ -1930,7 +2492,20 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x03\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x04\x12\x0f\n" +
 	"\vROLE_LEADER\x10\x05\x12\x10\n" +
-	"\fROLE_LEARNER\x10\x06*\xf4\x01\n" +
+	"\fROLE_LEARNER\x10\x06*\xda\x01\n" +
+	"\x12ExpiryObstacleKind\x12$\n" +
+	" EXPIRY_OBSTACLE_KIND_UNSPECIFIED\x10\x00\x12&\n" +
+	"\"EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL\x10\x01\x12'\n" +
+	"#EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE\x10\x02\x12%\n" +
+	"!EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER\x10\x03\x12&\n" +
+	"\"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR\x10\x04*\xe8\x01\n" +
+	"\x11PrefixExpiryState\x12#\n" +
+	"\x1fPREFIX_EXPIRY_STATE_UNSPECIFIED\x10\x00\x12!\n" +
+	"\x1dPREFIX_EXPIRY_STATE_ANNOUNCED\x10\x01\x12\x1f\n" +
+	"\x1bPREFIX_EXPIRY_STATE_WAITING\x10\x02\x12\x1e\n" +
+	"\x1aPREFIX_EXPIRY_STATE_ACTIVE\x10\x03\x12\x1f\n" +
+	"\x1bPREFIX_EXPIRY_STATE_RETIRED\x10\x04\x12)\n" +
+	"%PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES\x10\x05*\xf4\x01\n" +
 	"\fHistoryState\x12\x1d\n" +
 	"\x19HISTORY_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14HISTORY_STATE_IN_LOG\x10\x01\x12\x1f\n" +
@@ -1977,52 +2552,66 @@ func file_raftlog_v1_status_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_status_proto_rawDescData
 }
 
-var file_raftlog_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_raftlog_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_raftlog_v1_status_proto_goTypes = []any{
 	(Role)(0),                 // 0: raftlog.v1.Role
-	(HistoryState)(0),         // 1: raftlog.v1.HistoryState
-	(NotReadyKind)(0),         // 2: raftlog.v1.NotReadyKind
-	(FeatureLevelWaitKind)(0), // 3: raftlog.v1.FeatureLevelWaitKind
-	(ExecutionPace)(0),        // 4: raftlog.v1.ExecutionPace
-	(*NodeStatus)(nil),        // 5: raftlog.v1.NodeStatus
-	(*HistoryStatus)(nil),     // 6: raftlog.v1.HistoryStatus
-	(*KeptHistory)(nil),       // 7: raftlog.v1.KeptHistory
-	(*NotReadyReason)(nil),    // 8: raftlog.v1.NotReadyReason
-	(*FeatureLevelWait)(nil),  // 9: raftlog.v1.FeatureLevelWait
-	(*SnapshotFailure)(nil),   // 10: raftlog.v1.SnapshotFailure
-	(*UnreachableMember)(nil), // 11: raftlog.v1.UnreachableMember
-	(*Leader)(nil),            // 12: raftlog.v1.Leader
-	(*MemberProgress)(nil),    // 13: raftlog.v1.MemberProgress
-	(*ReplicatorStatus)(nil),  // 14: raftlog.v1.ReplicatorStatus
-	(*ExecutionBacklog)(nil),  // 15: raftlog.v1.ExecutionBacklog
-	(*Configuration)(nil),     // 16: raftlog.v1.Configuration
-	(*ExecutorStatus)(nil),    // 17: raftlog.v1.ExecutorStatus
+	(ExpiryObstacleKind)(0),   // 1: raftlog.v1.ExpiryObstacleKind
+	(PrefixExpiryState)(0),    // 2: raftlog.v1.PrefixExpiryState
+	(HistoryState)(0),         // 3: raftlog.v1.HistoryState
+	(NotReadyKind)(0),         // 4: raftlog.v1.NotReadyKind
+	(FeatureLevelWaitKind)(0), // 5: raftlog.v1.FeatureLevelWaitKind
+	(ExecutionPace)(0),        // 6: raftlog.v1.ExecutionPace
+	(*NodeStatus)(nil),        // 7: raftlog.v1.NodeStatus
+	(*ExpiryStatus)(nil),      // 8: raftlog.v1.ExpiryStatus
+	(*ExpiryObstacle)(nil),    // 9: raftlog.v1.ExpiryObstacle
+	(*PrefixExpiry)(nil),      // 10: raftlog.v1.PrefixExpiry
+	(*ExpiryHold)(nil),        // 11: raftlog.v1.ExpiryHold
+	(*HistoryStatus)(nil),     // 12: raftlog.v1.HistoryStatus
+	(*KeptHistory)(nil),       // 13: raftlog.v1.KeptHistory
+	(*NotReadyReason)(nil),    // 14: raftlog.v1.NotReadyReason
+	(*FeatureGateStatus)(nil), // 15: raftlog.v1.FeatureGateStatus
+	(*FeatureLevelWait)(nil),  // 16: raftlog.v1.FeatureLevelWait
+	(*SnapshotFailure)(nil),   // 17: raftlog.v1.SnapshotFailure
+	(*UnreachableMember)(nil), // 18: raftlog.v1.UnreachableMember
+	(*Leader)(nil),            // 19: raftlog.v1.Leader
+	(*MemberProgress)(nil),    // 20: raftlog.v1.MemberProgress
+	(*ReplicatorStatus)(nil),  // 21: raftlog.v1.ReplicatorStatus
+	(*ExecutionBacklog)(nil),  // 22: raftlog.v1.ExecutionBacklog
+	(*Configuration)(nil),     // 23: raftlog.v1.Configuration
+	(*ExecutorStatus)(nil),    // 24: raftlog.v1.ExecutorStatus
 }
 var file_raftlog_v1_status_proto_depIdxs = []int32{
 	0,  // 0: raftlog.v1.NodeStatus.role:type_name -> raftlog.v1.Role
-	12, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
-	16, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
-	13, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
-	14, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
-	16, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
-	10, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
-	11, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
-	8,  // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
-	9,  // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
-	6,  // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
-	1,  // 11: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
-	7,  // 12: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
-	2,  // 13: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
-	3,  // 14: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
-	17, // 15: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
-	15, // 16: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
-	4,  // 17: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	19, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
+	23, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
+	20, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
+	21, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
+	23, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
+	17, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
+	18, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
+	14, // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
+	16, // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
+	12, // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
+	15, // 11: raftlog.v1.NodeStatus.feature_gate:type_name -> raftlog.v1.FeatureGateStatus
+	8,  // 12: raftlog.v1.NodeStatus.expiry:type_name -> raftlog.v1.ExpiryStatus
+	9,  // 13: raftlog.v1.ExpiryStatus.obstacle:type_name -> raftlog.v1.ExpiryObstacle
+	10, // 14: raftlog.v1.ExpiryStatus.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	1,  // 15: raftlog.v1.ExpiryObstacle.kind:type_name -> raftlog.v1.ExpiryObstacleKind
+	2,  // 16: raftlog.v1.PrefixExpiry.state:type_name -> raftlog.v1.PrefixExpiryState
+	11, // 17: raftlog.v1.PrefixExpiry.hold:type_name -> raftlog.v1.ExpiryHold
+	3,  // 18: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
+	13, // 19: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
+	4,  // 20: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
+	5,  // 21: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
+	24, // 22: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
+	22, // 23: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
+	6,  // 24: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_status_proto_init() }
@@ -2033,14 +2622,15 @@ func file_raftlog_v1_status_proto_init() {
 	file_raftlog_v1_executor_proto_init()
 	file_raftlog_v1_member_proto_init()
 	file_raftlog_v1_status_proto_msgTypes[0].OneofWrappers = []any{}
-	file_raftlog_v1_status_proto_msgTypes[8].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[3].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_status_proto_rawDesc), len(file_raftlog_v1_status_proto_rawDesc)),
-			NumEnums:      5,
-			NumMessages:   11,
+			NumEnums:      7,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -78,25 +78,44 @@ Global___AcceptHistoryLossResponse: _TypeAlias = AcceptHistoryLossResponse  # no
 class ExportConsumersRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
     KNOWN_REVISION_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
+    NEXT_KEY_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    feature_level_max: _builtins.int
+    """As in WatchRequest."""
     known_revision: _builtins.int
     """If the table has this revision or an earlier one, the answer has no consumers."""
     after: _builtins.str
     """Only consumers whose names come after this."""
+    next_key: _builtins.bytes
+    """The next_key of the previous page. If it is not empty, the page begins with the rest of the consumer that is named in after."""
+    revision: _builtins.int
+    """The revision of the first page, which the node keeps for a minute after each page. Without it, pages may have different revisions.
+    If the node no longer has it, the response is the first page of its current revision.
+    """
     def __init__(
         self,
         *,
+        feature_level_max: _builtins.int = ...,
         known_revision: _builtins.int | None = ...,
         after: _builtins.str = ...,
+        next_key: _builtins.bytes = ...,
+        revision: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "known_revision", b"known_revision"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "_revision", b"_revision", "known_revision", b"known_revision", "revision", b"revision"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "after", b"after", "known_revision", b"known_revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "_revision", b"_revision", "after", b"after", "feature_level_max", b"feature_level_max", "known_revision", b"known_revision", "next_key", b"next_key", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__known_revision: _TypeAlias = _typing.Literal["known_revision"]  # noqa: Y015
     _WhichOneofArgType__known_revision: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision"]  # noqa: Y015
+    _WhichOneofReturnType__revision: _TypeAlias = _typing.Literal["revision"]  # noqa: Y015
+    _WhichOneofArgType__revision: _TypeAlias = _typing.Literal["_revision", b"_revision"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__known_revision) -> _WhichOneofReturnType__known_revision | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__revision) -> _WhichOneofReturnType__revision | None: ...
 
 Global___ExportConsumersRequest: _TypeAlias = ExportConsumersRequest  # noqa: Y015
 
@@ -108,17 +127,22 @@ class ExportConsumersResponse(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     CONSUMERS_FIELD_NUMBER: _builtins.int
+    NEXT_KEY_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     revision: _builtins.int
     """The number of checkpoints that have changed the table. Members of a cluster have equal tables at equal revisions."""
     commit_index: _builtins.int
     """The last operation that was committed with this table. No position is above it."""
+    next_key: _builtins.bytes
+    """Not empty if the last consumer continues on the next page."""
     more: _builtins.bool
-    """Repeat the call with the last name as after. Each consumer is valid by itself, so pages may have different revisions."""
+    """Repeat the call with the last name as after, and with next_key and revision."""
     @_builtins.property
     def consumers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """By name, up to 3 MiB in all. Each is a change of an empty table, in the encoding of the log."""
+        """By name, up to 3 MiB in all. They are consecutive changes of an empty table, in the encoding of the log. From feature level 6 on, a
+        consumer may have several.
+        """
 
     def __init__(
         self,
@@ -127,11 +151,12 @@ class ExportConsumersResponse(_message.Message):
         revision: _builtins.int = ...,
         commit_index: _builtins.int = ...,
         consumers: _abc.Iterable[_builtins.bytes] | None = ...,
+        next_key: _builtins.bytes = ...,
         more: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "commit_index", b"commit_index", "consumers", b"consumers", "more", b"more", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "commit_index", b"commit_index", "consumers", b"consumers", "more", b"more", "next_key", b"next_key", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

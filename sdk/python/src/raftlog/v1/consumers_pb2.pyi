@@ -76,6 +76,25 @@ SUBJECT_STATE_BEHIND: SubjectState.ValueType  # 7
 """The position has not reached the operation. With CONSUMER_ORDER_LOG, also: operations of other subjects come first."""
 Global___SubjectState: _TypeAlias = SubjectState  # noqa: Y015
 
+class _ConsumerLimit:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ConsumerLimitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ConsumerLimit.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    CONSUMER_LIMIT_UNSPECIFIED: _ConsumerLimit.ValueType  # 0
+    """No limit holds operations back."""
+    CONSUMER_LIMIT_MAX_LEASES: _ConsumerLimit.ValueType  # 1
+    CONSUMER_LIMIT_MAX_RATE: _ConsumerLimit.ValueType  # 2
+
+class ConsumerLimit(_ConsumerLimit, metaclass=_ConsumerLimitEnumTypeWrapper): ...
+
+CONSUMER_LIMIT_UNSPECIFIED: ConsumerLimit.ValueType  # 0
+"""No limit holds operations back."""
+CONSUMER_LIMIT_MAX_LEASES: ConsumerLimit.ValueType  # 1
+CONSUMER_LIMIT_MAX_RATE: ConsumerLimit.ValueType  # 2
+Global___ConsumerLimit: _TypeAlias = ConsumerLimit  # noqa: Y015
+
 class _ConsumerStall:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -140,7 +159,7 @@ class _QueueStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_QueueState
     QUEUE_STATE_READY: _QueueState.ValueType  # 1
     QUEUE_STATE_LEASED: _QueueState.ValueType  # 2
     QUEUE_STATE_WAITING: _QueueState.ValueType  # 3
-    """It waits for the end of its backoff, or for operations that are gone."""
+    """It waits for the end of its backoff or postponement, or for operations that are gone."""
     QUEUE_STATE_PARKED: _QueueState.ValueType  # 4
 
 class QueueState(_QueueState, metaclass=_QueueStateEnumTypeWrapper): ...
@@ -149,7 +168,7 @@ QUEUE_STATE_UNSPECIFIED: QueueState.ValueType  # 0
 QUEUE_STATE_READY: QueueState.ValueType  # 1
 QUEUE_STATE_LEASED: QueueState.ValueType  # 2
 QUEUE_STATE_WAITING: QueueState.ValueType  # 3
-"""It waits for the end of its backoff, or for operations that are gone."""
+"""It waits for the end of its backoff or postponement, or for operations that are gone."""
 QUEUE_STATE_PARKED: QueueState.ValueType  # 4
 Global___QueueState: _TypeAlias = QueueState  # noqa: Y015
 
@@ -169,6 +188,8 @@ class ConsumerSettings(_message.Message):
     OWNER_FIELD_NUMBER: _builtins.int
     ATTEMPT_TIMEOUT_MILLISECONDS_FIELD_NUMBER: _builtins.int
     DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    MAX_LEASES_FIELD_NUMBER: _builtins.int
+    MAX_RATE_FIELD_NUMBER: _builtins.int
     order: Global___ConsumerOrder.ValueType
     """Cannot be changed."""
     lease_timeout_milliseconds: _builtins.int
@@ -190,6 +211,16 @@ class ConsumerSettings(_message.Message):
     """No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
     ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
     """
+    max_leases: _builtins.int
+    """The limits for all workers together. They need feature level 6. Version 0.4.0 ignores them, so a worker must not pull unless the
+    response to its declaration repeats its limits.
+
+    Maximum number of leases that run at a time. 0, the default: no limit.
+    """
+    max_rate: _builtins.str
+    """Maximum number of operations that are leased in a second, minute or hour, retries included: "100/s", "30/m" or "1000/h". Each lease
+    then has one operation. "0/s", the default: no limit. A response has the text that was declared, except that no limit is always "0/s".
+    """
     @_builtins.property
     def filter(self) -> Global___ConsumerFilter: ...
     @_builtins.property
@@ -209,10 +240,12 @@ class ConsumerSettings(_message.Message):
         owner: _builtins.str | None = ...,
         attempt_timeout_milliseconds: _builtins.int | None = ...,
         delay_milliseconds: _builtins.int | None = ...,
+        max_leases: _builtins.int | None = ...,
+        max_rate: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_max_leases", b"_max_leases", "_max_rate", b"_max_rate", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "max_leases", b"max_leases", "max_rate", b"max_rate", "owner", b"owner", "start", b"start"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_max_leases", b"_max_leases", "_max_rate", b"_max_rate", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "max_leases", b"max_leases", "max_rate", b"max_rate", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["attempt_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds"]  # noqa: Y015
@@ -226,6 +259,10 @@ class ConsumerSettings(_message.Message):
     _WhichOneofArgType__lease_timeout_milliseconds: _TypeAlias = _typing.Literal["_lease_timeout_milliseconds", b"_lease_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__max_attempts: _TypeAlias = _typing.Literal["max_attempts"]  # noqa: Y015
     _WhichOneofArgType__max_attempts: _TypeAlias = _typing.Literal["_max_attempts", b"_max_attempts"]  # noqa: Y015
+    _WhichOneofReturnType__max_leases: _TypeAlias = _typing.Literal["max_leases"]  # noqa: Y015
+    _WhichOneofArgType__max_leases: _TypeAlias = _typing.Literal["_max_leases", b"_max_leases"]  # noqa: Y015
+    _WhichOneofReturnType__max_rate: _TypeAlias = _typing.Literal["max_rate"]  # noqa: Y015
+    _WhichOneofArgType__max_rate: _TypeAlias = _typing.Literal["_max_rate", b"_max_rate"]  # noqa: Y015
     _WhichOneofReturnType__owner: _TypeAlias = _typing.Literal["owner"]  # noqa: Y015
     _WhichOneofArgType__owner: _TypeAlias = _typing.Literal["_owner", b"_owner"]  # noqa: Y015
     @_typing.overload
@@ -240,6 +277,10 @@ class ConsumerSettings(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__lease_timeout_milliseconds) -> _WhichOneofReturnType__lease_timeout_milliseconds | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__max_attempts) -> _WhichOneofReturnType__max_attempts | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_leases) -> _WhichOneofReturnType__max_leases | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_rate) -> _WhichOneofReturnType__max_rate | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__owner) -> _WhichOneofReturnType__owner | None: ...
 
@@ -362,6 +403,9 @@ class SubjectProgress(_message.Message):
     WORKER_FIELD_NUMBER: _builtins.int
     DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
     OUT_OF_RANGE_FIELD_NUMBER: _builtins.int
+    POSTPONED_FIELD_NUMBER: _builtins.int
+    POSTPONEMENTS_FIELD_NUMBER: _builtins.int
+    NEXT_ATTEMPT_TIME_MICROS_FIELD_NUMBER: _builtins.int
     state: Global___SubjectState.ValueType
     index: _builtins.int
     """The first operation of the subject that is not done, or 0 if all are."""
@@ -374,6 +418,10 @@ class SubjectProgress(_message.Message):
     """If the state is SCHEDULED: when the operation is due, as Unix time in microseconds."""
     out_of_range: _builtins.bool
     """No member keeps the operations from the index on, so it is unknown whether the subject has any there."""
+    postponed: _builtins.bool
+    """These three mean the same as in Queue."""
+    postponements: _builtins.int
+    next_attempt_time_micros: _builtins.int
     def __init__(
         self,
         *,
@@ -384,10 +432,13 @@ class SubjectProgress(_message.Message):
         worker: _builtins.str = ...,
         due_time_micros: _builtins.int = ...,
         out_of_range: _builtins.bool = ...,
+        postponed: _builtins.bool = ...,
+        postponements: _builtins.int = ...,
+        next_attempt_time_micros: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "due_time_micros", b"due_time_micros", "error", b"error", "index", b"index", "out_of_range", b"out_of_range", "state", b"state", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "due_time_micros", b"due_time_micros", "error", b"error", "index", b"index", "next_attempt_time_micros", b"next_attempt_time_micros", "out_of_range", b"out_of_range", "postponed", b"postponed", "postponements", b"postponements", "state", b"state", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -420,13 +471,21 @@ class ConsumerStatus(_message.Message):
     PAUSED_FIELD_NUMBER: _builtins.int
     REQUESTED_DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
     CHUNK_DAMAGED_FIELD_NUMBER: _builtins.int
+    LIMITED_BY_FIELD_NUMBER: _builtins.int
+    PENDING_RUNNABLE_FIELD_NUMBER: _builtins.int
+    POSTPONED_FIELD_NUMBER: _builtins.int
+    OLDEST_POSTPONED_INDEX_FIELD_NUMBER: _builtins.int
+    OLDEST_POSTPONED_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    POOLED_QUEUES_FIELD_NUMBER: _builtins.int
+    POOL_USED_FIELD_NUMBER: _builtins.int
+    POOL_SIZE_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     """Operations up to this index are done, except those that are left in open queues."""
     pending: _builtins.int
     """Number of operations that are due and not done. Absent until they are counted."""
     oldest_pending_index: _builtins.int
     """The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3.
-    With a delay, it is the time at which the operation became due.
+    With a delay, it is the time at which the operation became due. A postponed queue counts only from the end of its wait.
     """
     oldest_pending_time_micros: _builtins.int
     ready: _builtins.int
@@ -451,11 +510,12 @@ class ConsumerStatus(_message.Message):
     pending_unparked: _builtins.int
     """Version 0.3.0 has none of the following fields.
 
-    Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
-    0 while the consumer is paused.
+    Like pending, without the operations of parked queues. 0 while the consumer is paused.
     """
     failing: _builtins.int
-    """Number of failing queues: those that are not parked, and have attempts, an error or waits_for."""
+    """Number of failing queues: those that are not parked, and have attempts, an error or waits_for. A queue is not failing after a
+    postponement, or after a NACK with a delay and without an error.
+    """
     unserved_queues: _builtins.int
     """Number of ready queues that none of the present workers has in its filter."""
     scheduled: _builtins.int
@@ -468,6 +528,26 @@ class ConsumerStatus(_message.Message):
     """The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone."""
     chunk_damaged: _builtins.bool
     """The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk."""
+    limited_by: Global___ConsumerLimit.ValueType
+    """Version 0.4.0 has none of the following fields.
+
+    The limit that holds operations back, so that more workers would not help.
+    """
+    pending_runnable: _builtins.int
+    """The figure for autoscalers: like pending_unparked, without the operations of postponed queues, and at most as many as the limits let
+    workers handle at a time.
+    """
+    postponed: _builtins.int
+    """Number of waiting queues that are postponed."""
+    oldest_postponed_index: _builtins.int
+    """The oldest operation of the queues whose last lease was postponed, and its time. Both are 0 if there is none."""
+    oldest_postponed_time_micros: _builtins.int
+    pooled_queues: _builtins.int
+    """The places in the pool of open queues that this consumer takes beyond its share, that all consumers take, and that there are. A queue
+    takes one place, or one for every 64 bytes of a longer subject. A consumer may take four fifths. The size is 0 while the pool is closed.
+    """
+    pool_used: _builtins.int
+    pool_size: _builtins.int
     def __init__(
         self,
         *,
@@ -494,13 +574,23 @@ class ConsumerStatus(_message.Message):
         paused: _builtins.bool = ...,
         requested_delay_milliseconds: _builtins.int | None = ...,
         chunk_damaged: _builtins.bool = ...,
+        limited_by: Global___ConsumerLimit.ValueType = ...,
+        pending_runnable: _builtins.int | None = ...,
+        postponed: _builtins.int = ...,
+        oldest_postponed_index: _builtins.int = ...,
+        oldest_postponed_time_micros: _builtins.int = ...,
+        pooled_queues: _builtins.int = ...,
+        pool_used: _builtins.int = ...,
+        pool_size: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "pending", b"pending", "pending_unparked", b"pending_unparked", "requested_delay_milliseconds", b"requested_delay_milliseconds", "scheduled", b"scheduled"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_runnable", b"_pending_runnable", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "pending", b"pending", "pending_runnable", b"pending_runnable", "pending_unparked", b"pending_unparked", "requested_delay_milliseconds", b"requested_delay_milliseconds", "scheduled", b"scheduled"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "chunk_damaged", b"chunk_damaged", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_due_time_micros", b"next_due_time_micros", "next_kept_index", b"next_kept_index", "next_scheduled_index", b"next_scheduled_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "paused", b"paused", "pending", b"pending", "pending_unparked", b"pending_unparked", "position", b"position", "ready", b"ready", "requested_delay_milliseconds", b"requested_delay_milliseconds", "retention_used", b"retention_used", "scheduled", b"scheduled", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_runnable", b"_pending_runnable", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "chunk_damaged", b"chunk_damaged", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "limited_by", b"limited_by", "next_due_time_micros", b"next_due_time_micros", "next_kept_index", b"next_kept_index", "next_scheduled_index", b"next_scheduled_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "oldest_postponed_index", b"oldest_postponed_index", "oldest_postponed_time_micros", b"oldest_postponed_time_micros", "parked", b"parked", "paused", b"paused", "pending", b"pending", "pending_runnable", b"pending_runnable", "pending_unparked", b"pending_unparked", "pool_size", b"pool_size", "pool_used", b"pool_used", "pooled_queues", b"pooled_queues", "position", b"position", "postponed", b"postponed", "ready", b"ready", "requested_delay_milliseconds", b"requested_delay_milliseconds", "retention_used", b"retention_used", "scheduled", b"scheduled", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__pending: _TypeAlias = _typing.Literal["pending"]  # noqa: Y015
     _WhichOneofArgType__pending: _TypeAlias = _typing.Literal["_pending", b"_pending"]  # noqa: Y015
+    _WhichOneofReturnType__pending_runnable: _TypeAlias = _typing.Literal["pending_runnable"]  # noqa: Y015
+    _WhichOneofArgType__pending_runnable: _TypeAlias = _typing.Literal["_pending_runnable", b"_pending_runnable"]  # noqa: Y015
     _WhichOneofReturnType__pending_unparked: _TypeAlias = _typing.Literal["pending_unparked"]  # noqa: Y015
     _WhichOneofArgType__pending_unparked: _TypeAlias = _typing.Literal["_pending_unparked", b"_pending_unparked"]  # noqa: Y015
     _WhichOneofReturnType__requested_delay_milliseconds: _TypeAlias = _typing.Literal["requested_delay_milliseconds"]  # noqa: Y015
@@ -509,6 +599,8 @@ class ConsumerStatus(_message.Message):
     _WhichOneofArgType__scheduled: _TypeAlias = _typing.Literal["_scheduled", b"_scheduled"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__pending) -> _WhichOneofReturnType__pending | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__pending_runnable) -> _WhichOneofReturnType__pending_runnable | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__pending_unparked) -> _WhichOneofReturnType__pending_unparked | None: ...
     @_typing.overload
@@ -803,8 +895,11 @@ class PullResponse(_message.Message):
 
     LEASES_FIELD_NUMBER: _builtins.int
     LEASE_TIMEOUT_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    LIMITED_FIELD_NUMBER: _builtins.int
     lease_timeout_milliseconds: _builtins.int
     """These leases expire after this time, unless they are extended. An extension never gives them less, even if the setting changes."""
+    limited: _builtins.bool
+    """The consumer has max_leases or max_rate. The worker must then ask only for the leases that it can begin at once."""
     @_builtins.property
     def leases(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lease]: ...
     def __init__(
@@ -812,10 +907,11 @@ class PullResponse(_message.Message):
         *,
         leases: _abc.Iterable[Global___Lease] | None = ...,
         lease_timeout_milliseconds: _builtins.int = ...,
+        limited: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_timeout_milliseconds", b"lease_timeout_milliseconds", "leases", b"leases"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_timeout_milliseconds", b"lease_timeout_milliseconds", "leases", b"leases", "limited", b"limited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -831,11 +927,14 @@ class Lease(_message.Message):
     SUBJECT_FIELD_NUMBER: _builtins.int
     ATTEMPT_FIELD_NUMBER: _builtins.int
     OPERATIONS_FIELD_NUMBER: _builtins.int
+    POSTPONEMENTS_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     """Opaque; at most 64 bytes."""
     subject: _builtins.str
     attempt: _builtins.int
     """1, and one more for each failure since the queue last made progress or was retried."""
+    postponements: _builtins.int
+    """The number of postponements since the queue last made progress or was retried."""
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[_operation_log_pb2.LoggedOperation]: ...
     def __init__(
@@ -845,10 +944,11 @@ class Lease(_message.Message):
         subject: _builtins.str = ...,
         attempt: _builtins.int = ...,
         operations: _abc.Iterable[_operation_log_pb2.LoggedOperation] | None = ...,
+        postponements: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "operations", b"operations", "subject", b"subject", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "operations", b"operations", "postponements", b"postponements", "subject", b"subject", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -888,6 +988,7 @@ class Acknowledgement(_message.Message):
     DONE_THROUGH_FIELD_NUMBER: _builtins.int
     DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    POSTPONE_MILLISECONDS_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     action: Global___LeaseAction.ValueType
     done_through: _builtins.int
@@ -898,6 +999,10 @@ class Acknowledgement(_message.Message):
     """With NACK or PARK: why, for people. The first 1,024 bytes are kept. With RELEASE or EXTEND: what holds the worker up, which the queue
     then shows without counting an attempt.
     """
+    postpone_milliseconds: _builtins.int
+    """Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted. Version 0.4.0 and feature
+    levels below 6 ignore it, so also set delay_milliseconds to this or to 1 hour, whichever is less.
+    """
     def __init__(
         self,
         *,
@@ -906,14 +1011,20 @@ class Acknowledgement(_message.Message):
         done_through: _builtins.int = ...,
         delay_milliseconds: _builtins.int | None = ...,
         error: _builtins.str = ...,
+        postpone_milliseconds: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds", "delay_milliseconds", b"delay_milliseconds"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds", "_postpone_milliseconds", b"_postpone_milliseconds", "delay_milliseconds", b"delay_milliseconds", "postpone_milliseconds", b"postpone_milliseconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds", "action", b"action", "delay_milliseconds", b"delay_milliseconds", "done_through", b"done_through", "error", b"error", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds", "_postpone_milliseconds", b"_postpone_milliseconds", "action", b"action", "delay_milliseconds", b"delay_milliseconds", "done_through", b"done_through", "error", b"error", "postpone_milliseconds", b"postpone_milliseconds", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__delay_milliseconds: _TypeAlias = _typing.Literal["delay_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__delay_milliseconds: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds"]  # noqa: Y015
+    _WhichOneofReturnType__postpone_milliseconds: _TypeAlias = _typing.Literal["postpone_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__postpone_milliseconds: _TypeAlias = _typing.Literal["_postpone_milliseconds", b"_postpone_milliseconds"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__delay_milliseconds) -> _WhichOneofReturnType__delay_milliseconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__postpone_milliseconds) -> _WhichOneofReturnType__postpone_milliseconds | None: ...
 
 Global___Acknowledgement: _TypeAlias = Acknowledgement  # noqa: Y015
 
@@ -922,6 +1033,9 @@ class AcknowledgeResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     LOST_FIELD_NUMBER: _builtins.int
+    POSTPONED_FIELD_NUMBER: _builtins.int
+    postponed: _builtins.bool
+    """The request has postponements, and the cluster has taken them as such. Otherwise each has counted as a failed attempt."""
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
@@ -932,10 +1046,11 @@ class AcknowledgeResponse(_message.Message):
         self,
         *,
         lost: _abc.Iterable[_builtins.str] | None = ...,
+        postponed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lost", b"lost", "postponed", b"postponed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1014,6 +1129,9 @@ class Queue(_message.Message):
     LEASED_SINCE_MICROS_FIELD_NUMBER: _builtins.int
     WAITS_FOR_FIELD_NUMBER: _builtins.int
     SUSPECT_FIELD_NUMBER: _builtins.int
+    POSTPONED_FIELD_NUMBER: _builtins.int
+    POSTPONEMENTS_FIELD_NUMBER: _builtins.int
+    NEXT_ATTEMPT_TIME_MICROS_FIELD_NUMBER: _builtins.int
     subject: _builtins.str
     index: _builtins.int
     """Its next operation."""
@@ -1032,6 +1150,12 @@ class Queue(_message.Message):
     """
     suspect: _builtins.bool
     """Its leases have expired at least twice in a row, so its operation may be what kills workers."""
+    postponed: _builtins.bool
+    """The queue waits because a worker has postponed it."""
+    postponements: _builtins.int
+    """As in Lease."""
+    next_attempt_time_micros: _builtins.int
+    """Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0, and from version 0.4.0."""
     def __init__(
         self,
         *,
@@ -1045,10 +1169,13 @@ class Queue(_message.Message):
         leased_since_micros: _builtins.int = ...,
         waits_for: _builtins.str = ...,
         suspect: _builtins.bool = ...,
+        postponed: _builtins.bool = ...,
+        postponements: _builtins.int = ...,
+        next_attempt_time_micros: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "index", b"index", "leased_since_micros", b"leased_since_micros", "out_of_range", b"out_of_range", "state", b"state", "subject", b"subject", "suspect", b"suspect", "waits_for", b"waits_for", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "index", b"index", "leased_since_micros", b"leased_since_micros", "next_attempt_time_micros", b"next_attempt_time_micros", "out_of_range", b"out_of_range", "postponed", b"postponed", "postponements", b"postponements", "state", b"state", "subject", b"subject", "suspect", b"suspect", "waits_for", b"waits_for", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -69,7 +69,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     """No majority of the new voters responds to the leader. Nothing was changed."""
     OUT_OF_RANGE: _ErrorReason.ValueType  # 21
     """The requested operations are no longer in the log, and first_index in the metadata is the first index that still is. Or they are
-    not committed or not executed yet.
+    not committed or not executed yet. Or they have expired, up to expired_through in the metadata.
     """
     OTHER_PAST: _ErrorReason.ValueType  # 22
     """The operations of this cluster differ from those that were read with a resume token."""
@@ -172,7 +172,7 @@ WOULD_LOSE_QUORUM: ErrorReason.ValueType  # 20
 """No majority of the new voters responds to the leader. Nothing was changed."""
 OUT_OF_RANGE: ErrorReason.ValueType  # 21
 """The requested operations are no longer in the log, and first_index in the metadata is the first index that still is. Or they are
-not committed or not executed yet.
+not committed or not executed yet. Or they have expired, up to expired_through in the metadata.
 """
 OTHER_PAST: ErrorReason.ValueType  # 22
 """The operations of this cluster differ from those that were read with a resume token."""

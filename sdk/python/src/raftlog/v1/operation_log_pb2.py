@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eraftlog/v1/operation_log.proto\x12\nraftlog.v1\"\xd3\x02\n\x0fLoggedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\x12\x0f\n\x07subject\x18\x05 \x01(\t\x12\x39\n\x07headers\x18\x06 \x03(\x0b\x32(.raftlog.v1.LoggedOperation.HeadersEntry\x12\x13\n\x0btime_micros\x18\x07 \x01(\x04\x12\x11\n\tsubmitter\x18\x08 \x01(\t\x12\x1c\n\x14submission_continues\x18\t \x01(\x08\x12\x17\n\x0f\x61ttributes_hash\x18\n \x01(\x06\x12\x14\n\x0cresume_token\x18\x0b \x01(\t\x12\x0e\n\x06\x65rased\x18\x0c \x01(\x08\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xcc\x01\n\x0cWatchRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x15\n\runtil_current\x18\x02 \x01(\x08\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x14\n\x0cresume_token\x18\x04 \x01(\t\x12\x12\n\nkeep_alive\x18\x05 \x01(\x08\x12\x10\n\x08\x61rchiver\x18\x06 \x01(\x08\x12\x10\n\x08subjects\x18\x07 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x08 \x03(\t\x12\x14\n\x0csince_micros\x18\t \x01(\x04\"\xe2\x01\n\rWatchResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x14\n\x0cresume_token\x18\x03 \x01(\t\x12\x1d\n\x10searched_through\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x05 \x01(\x04\x12\x14\n\x0clast_erasure\x18\x06 \x01(\x04\x12\x15\n\rawaits_leader\x18\x07 \x01(\x08\x42\x13\n\x11_searched_through\"\xa7\x01\n\x0bReadRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x10\n\x08to_index\x18\x02 \x01(\x04\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x10\n\x08subjects\x18\x04 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x05 \x03(\t\x12\r\n\x05limit\x18\x06 \x01(\x04\x12\x0c\n\x04last\x18\x07 \x01(\x04\x12\x14\n\x0csince_micros\x18\x08 \x01(\x04\"\x9e\x01\n\x0cReadResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x1d\n\x10searched_through\x18\x03 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x04 \x01(\x04\x42\x13\n\x11_searched_through\"9\n\x0fReadManyRequest\x12&\n\x05reads\x18\x01 \x03(\x0b\x32\x17.raftlog.v1.ReadRequest\"=\n\x10ReadManyResponse\x12)\n\x08outcomes\x18\x01 \x03(\x0b\x32\x17.raftlog.v1.ReadOutcome\"\x7f\n\x0bReadOutcome\x12*\n\x08response\x18\x01 \x01(\x0b\x32\x18.raftlog.v1.ReadResponse\x12\x14\n\x0cneeds_stream\x18\x02 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x03 \x01(\x05\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x0f\n\x07\x64\x65tails\x18\x05 \x01(\x0c\"\x82\x01\n\x13ListSubjectsRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x12\n\nfrom_index\x18\x04 \x01(\x04\x12\x10\n\x08to_index\x18\x05 \x01(\x04\x12\x17\n\x0fwith_operations\x18\x06 \x01(\x08\"k\n\x14ListSubjectsResponse\x12+\n\x08subjects\x18\x01 \x03(\x0b\x32\x19.raftlog.v1.ListedSubject\x12\x0c\n\x04next\x18\x02 \x01(\t\x12\x18\n\x10searched_through\x18\x03 \x01(\x04\"t\n\rListedSubject\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x13\n\x0btime_micros\x18\x03 \x01(\x04\x12.\n\toperation\x18\x04 \x01(\x0b\x32\x1b.raftlog.v1.LoggedOperation\"$\n\x13GetLogStatusRequest\x12\r\n\x05scrub\x18\x01 \x01(\x08\"\xaa\x01\n\x0bScrubStatus\x12\x10\n\x08\x66inished\x18\x01 \x01(\x04\x12\x1c\n\x14\x66inished_time_micros\x18\x02 \x01(\x04\x12\x0e\n\x06wanted\x18\x03 \x01(\x04\x12\x17\n\x0fremaining_bytes\x18\x04 \x01(\x04\x12\x15\n\rdamaged_first\x18\x05 \x01(\x04\x12\x14\n\x0c\x64\x61maged_last\x18\x06 \x01(\x04\x12\x15\n\raudit_pending\x18\x07 \x01(\x08\"\xf9\x02\n\x14GetLogStatusResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x04\x12\x13\n\x0b\x63ommit_hash\x18\x05 \x01(\x06\x12!\n\x19\x64isconnected_milliseconds\x18\x06 \x01(\x04\x12\x15\n\rdropped_index\x18\x07 \x01(\x04\x12\x14\n\x0c\x64ropped_hash\x18\x08 \x01(\x06\x12\x17\n\x0f\x61ttributes_from\x18\t \x01(\x04\x12\x1e\n\x16\x63ommit_attributes_hash\x18\n \x01(\x06\x12\x1f\n\x17\x64ropped_attributes_hash\x18\x0b \x01(\x06\x12\x12\n\nretain_all\x18\x0c \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\r \x01(\r\x12&\n\x05scrub\x18\x0e \x01(\x0b\x32\x17.raftlog.v1.ScrubStatus\",\n\x16GetResultHashesRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\"\x9a\x01\n\x17GetResultHashesResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x1a\n\x12results_may_differ\x18\x03 \x01(\x08\x12)\n\x07results\x18\x04 \x03(\x0b\x32\x18.raftlog.v1.ResultHashes\x12\x16\n\x0e\x65xecuted_index\x18\x05 \x01(\x04\"3\n\x0cResultHashes\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x0e\n\x06hashes\x18\x02 \x03(\x06\x32\xf8\x02\n\x0cOperationLog\x12>\n\x05Watch\x12\x18.raftlog.v1.WatchRequest\x1a\x19.raftlog.v1.WatchResponse0\x01\x12;\n\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12\x45\n\x08ReadMany\x12\x1b.raftlog.v1.ReadManyRequest\x1a\x1c.raftlog.v1.ReadManyResponse\x12Q\n\x0cListSubjects\x12\x1f.raftlog.v1.ListSubjectsRequest\x1a .raftlog.v1.ListSubjectsResponse\x12Q\n\x0cGetLogStatus\x12\x1f.raftlog.v1.GetLogStatusRequest\x1a .raftlog.v1.GetLogStatusResponse2g\n\tResultLog\x12Z\n\x0fGetResultHashes\x12\".raftlog.v1.GetResultHashesRequest\x1a#.raftlog.v1.GetResultHashesResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eraftlog/v1/operation_log.proto\x12\nraftlog.v1\"\xef\x02\n\x0fLoggedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\x12\x0f\n\x07subject\x18\x05 \x01(\t\x12\x39\n\x07headers\x18\x06 \x03(\x0b\x32(.raftlog.v1.LoggedOperation.HeadersEntry\x12\x13\n\x0btime_micros\x18\x07 \x01(\x04\x12\x11\n\tsubmitter\x18\x08 \x01(\t\x12\x1c\n\x14submission_continues\x18\t \x01(\x08\x12\x17\n\x0f\x61ttributes_hash\x18\n \x01(\x06\x12\x14\n\x0cresume_token\x18\x0b \x01(\t\x12\x0e\n\x06\x65rased\x18\x0c \x01(\x08\x12\x1a\n\x12\x65xpired_operations\x18\r \x01(\x04\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xc3\x02\n\x0cWatchRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x15\n\runtil_current\x18\x02 \x01(\x08\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x14\n\x0cresume_token\x18\x04 \x01(\t\x12\x12\n\nkeep_alive\x18\x05 \x01(\x08\x12\x10\n\x08\x61rchiver\x18\x06 \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x14 \x01(\r\x12\x10\n\x08subjects\x18\x07 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x08 \x03(\t\x12\x14\n\x0csince_micros\x18\t \x01(\x04\x12\x14\n\x0cskip_expired\x18\x0b \x01(\x08\x12\x1c\n\x0f\x65xpired_through\x18\x0c \x01(\x04H\x00\x88\x01\x01\x12\x12\n\nwith_holes\x18\r \x01(\x08\x42\x12\n\x10_expired_through\"\xff\x02\n\rWatchResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x14\n\x0cresume_token\x18\x03 \x01(\t\x12\x1d\n\x10searched_through\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x05 \x01(\x04\x12\x14\n\x0clast_erasure\x18\x06 \x01(\x04\x12\x15\n\rawaits_leader\x18\x07 \x01(\x08\x12\x17\n\x0f\x65xpired_through\x18\x08 \x01(\x04\x12\x37\n\x07\x63utoffs\x18\t \x03(\x0b\x32&.raftlog.v1.WatchResponse.CutoffsEntry\x12\x19\n\x11\x65xpiry_generation\x18\n \x01(\x04\x1a.\n\x0c\x43utoffsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x42\x13\n\x11_searched_through\"\xef\x01\n\x0bReadRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x10\n\x08to_index\x18\x02 \x01(\x04\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x10\n\x08subjects\x18\x04 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x05 \x03(\t\x12\r\n\x05limit\x18\x06 \x01(\x04\x12\x0c\n\x04last\x18\x07 \x01(\x04\x12\x14\n\x0csince_micros\x18\x08 \x01(\x04\x12\x14\n\x0cskip_expired\x18\t \x01(\x08\x12\x1c\n\x0f\x65xpired_through\x18\n \x01(\x04H\x00\x88\x01\x01\x42\x12\n\x10_expired_through\"\xb7\x01\n\x0cReadResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x1d\n\x10searched_through\x18\x03 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x04 \x01(\x04\x12\x17\n\x0f\x65xpired_through\x18\x05 \x01(\x04\x42\x13\n\x11_searched_through\"9\n\x0fReadManyRequest\x12&\n\x05reads\x18\x01 \x03(\x0b\x32\x17.raftlog.v1.ReadRequest\"=\n\x10ReadManyResponse\x12)\n\x08outcomes\x18\x01 \x03(\x0b\x32\x17.raftlog.v1.ReadOutcome\"\x7f\n\x0bReadOutcome\x12*\n\x08response\x18\x01 \x01(\x0b\x32\x18.raftlog.v1.ReadResponse\x12\x14\n\x0cneeds_stream\x18\x02 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x03 \x01(\x05\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x0f\n\x07\x64\x65tails\x18\x05 \x01(\x0c\"\x82\x01\n\x13ListSubjectsRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x12\n\nfrom_index\x18\x04 \x01(\x04\x12\x10\n\x08to_index\x18\x05 \x01(\x04\x12\x17\n\x0fwith_operations\x18\x06 \x01(\x08\"k\n\x14ListSubjectsResponse\x12+\n\x08subjects\x18\x01 \x03(\x0b\x32\x19.raftlog.v1.ListedSubject\x12\x0c\n\x04next\x18\x02 \x01(\t\x12\x18\n\x10searched_through\x18\x03 \x01(\x04\"t\n\rListedSubject\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x13\n\x0btime_micros\x18\x03 \x01(\x04\x12.\n\toperation\x18\x04 \x01(\x0b\x32\x1b.raftlog.v1.LoggedOperation\"$\n\x13GetLogStatusRequest\x12\r\n\x05scrub\x18\x01 \x01(\x08\"\xaa\x01\n\x0bScrubStatus\x12\x10\n\x08\x66inished\x18\x01 \x01(\x04\x12\x1c\n\x14\x66inished_time_micros\x18\x02 \x01(\x04\x12\x0e\n\x06wanted\x18\x03 \x01(\x04\x12\x17\n\x0fremaining_bytes\x18\x04 \x01(\x04\x12\x15\n\rdamaged_first\x18\x05 \x01(\x04\x12\x14\n\x0c\x64\x61maged_last\x18\x06 \x01(\x04\x12\x15\n\raudit_pending\x18\x07 \x01(\x08\"\xf9\x02\n\x14GetLogStatusResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x04\x12\x13\n\x0b\x63ommit_hash\x18\x05 \x01(\x06\x12!\n\x19\x64isconnected_milliseconds\x18\x06 \x01(\x04\x12\x15\n\rdropped_index\x18\x07 \x01(\x04\x12\x14\n\x0c\x64ropped_hash\x18\x08 \x01(\x06\x12\x17\n\x0f\x61ttributes_from\x18\t \x01(\x04\x12\x1e\n\x16\x63ommit_attributes_hash\x18\n \x01(\x06\x12\x1f\n\x17\x64ropped_attributes_hash\x18\x0b \x01(\x06\x12\x12\n\nretain_all\x18\x0c \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\r \x01(\r\x12&\n\x05scrub\x18\x0e \x01(\x0b\x32\x17.raftlog.v1.ScrubStatus\",\n\x16GetResultHashesRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\"\x9a\x01\n\x17GetResultHashesResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x1a\n\x12results_may_differ\x18\x03 \x01(\x08\x12)\n\x07results\x18\x04 \x03(\x0b\x32\x18.raftlog.v1.ResultHashes\x12\x16\n\x0e\x65xecuted_index\x18\x05 \x01(\x04\"3\n\x0cResultHashes\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x0e\n\x06hashes\x18\x02 \x03(\x06\x32\xf8\x02\n\x0cOperationLog\x12>\n\x05Watch\x12\x18.raftlog.v1.WatchRequest\x1a\x19.raftlog.v1.WatchResponse0\x01\x12;\n\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12\x45\n\x08ReadMany\x12\x1b.raftlog.v1.ReadManyRequest\x1a\x1c.raftlog.v1.ReadManyResponse\x12Q\n\x0cListSubjects\x12\x1f.raftlog.v1.ListSubjectsRequest\x1a .raftlog.v1.ListSubjectsResponse\x12Q\n\x0cGetLogStatus\x12\x1f.raftlog.v1.GetLogStatusRequest\x1a .raftlog.v1.GetLogStatusResponse2g\n\tResultLog\x12Z\n\x0fGetResultHashes\x12\".raftlog.v1.GetResultHashesRequest\x1a#.raftlog.v1.GetResultHashesResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.operation_log_pb2', globals())
@@ -23,44 +23,48 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._serialized_options = b'\n\rio.raftlog.v1P\001Z%raftlog.io/proto/raftlog/v1;raftlogv1'
   _LOGGEDOPERATION_HEADERSENTRY._options = None
   _LOGGEDOPERATION_HEADERSENTRY._serialized_options = b'8\001'
+  _WATCHRESPONSE_CUTOFFSENTRY._options = None
+  _WATCHRESPONSE_CUTOFFSENTRY._serialized_options = b'8\001'
   _LOGGEDOPERATION._serialized_start=47
-  _LOGGEDOPERATION._serialized_end=386
-  _LOGGEDOPERATION_HEADERSENTRY._serialized_start=340
-  _LOGGEDOPERATION_HEADERSENTRY._serialized_end=386
-  _WATCHREQUEST._serialized_start=389
-  _WATCHREQUEST._serialized_end=593
-  _WATCHRESPONSE._serialized_start=596
-  _WATCHRESPONSE._serialized_end=822
-  _READREQUEST._serialized_start=825
-  _READREQUEST._serialized_end=992
-  _READRESPONSE._serialized_start=995
-  _READRESPONSE._serialized_end=1153
-  _READMANYREQUEST._serialized_start=1155
-  _READMANYREQUEST._serialized_end=1212
-  _READMANYRESPONSE._serialized_start=1214
-  _READMANYRESPONSE._serialized_end=1275
-  _READOUTCOME._serialized_start=1277
-  _READOUTCOME._serialized_end=1404
-  _LISTSUBJECTSREQUEST._serialized_start=1407
-  _LISTSUBJECTSREQUEST._serialized_end=1537
-  _LISTSUBJECTSRESPONSE._serialized_start=1539
-  _LISTSUBJECTSRESPONSE._serialized_end=1646
-  _LISTEDSUBJECT._serialized_start=1648
-  _LISTEDSUBJECT._serialized_end=1764
-  _GETLOGSTATUSREQUEST._serialized_start=1766
-  _GETLOGSTATUSREQUEST._serialized_end=1802
-  _SCRUBSTATUS._serialized_start=1805
-  _SCRUBSTATUS._serialized_end=1975
-  _GETLOGSTATUSRESPONSE._serialized_start=1978
-  _GETLOGSTATUSRESPONSE._serialized_end=2355
-  _GETRESULTHASHESREQUEST._serialized_start=2357
-  _GETRESULTHASHESREQUEST._serialized_end=2401
-  _GETRESULTHASHESRESPONSE._serialized_start=2404
-  _GETRESULTHASHESRESPONSE._serialized_end=2558
-  _RESULTHASHES._serialized_start=2560
-  _RESULTHASHES._serialized_end=2611
-  _OPERATIONLOG._serialized_start=2614
-  _OPERATIONLOG._serialized_end=2990
-  _RESULTLOG._serialized_start=2992
-  _RESULTLOG._serialized_end=3095
+  _LOGGEDOPERATION._serialized_end=414
+  _LOGGEDOPERATION_HEADERSENTRY._serialized_start=368
+  _LOGGEDOPERATION_HEADERSENTRY._serialized_end=414
+  _WATCHREQUEST._serialized_start=417
+  _WATCHREQUEST._serialized_end=740
+  _WATCHRESPONSE._serialized_start=743
+  _WATCHRESPONSE._serialized_end=1126
+  _WATCHRESPONSE_CUTOFFSENTRY._serialized_start=1059
+  _WATCHRESPONSE_CUTOFFSENTRY._serialized_end=1105
+  _READREQUEST._serialized_start=1129
+  _READREQUEST._serialized_end=1368
+  _READRESPONSE._serialized_start=1371
+  _READRESPONSE._serialized_end=1554
+  _READMANYREQUEST._serialized_start=1556
+  _READMANYREQUEST._serialized_end=1613
+  _READMANYRESPONSE._serialized_start=1615
+  _READMANYRESPONSE._serialized_end=1676
+  _READOUTCOME._serialized_start=1678
+  _READOUTCOME._serialized_end=1805
+  _LISTSUBJECTSREQUEST._serialized_start=1808
+  _LISTSUBJECTSREQUEST._serialized_end=1938
+  _LISTSUBJECTSRESPONSE._serialized_start=1940
+  _LISTSUBJECTSRESPONSE._serialized_end=2047
+  _LISTEDSUBJECT._serialized_start=2049
+  _LISTEDSUBJECT._serialized_end=2165
+  _GETLOGSTATUSREQUEST._serialized_start=2167
+  _GETLOGSTATUSREQUEST._serialized_end=2203
+  _SCRUBSTATUS._serialized_start=2206
+  _SCRUBSTATUS._serialized_end=2376
+  _GETLOGSTATUSRESPONSE._serialized_start=2379
+  _GETLOGSTATUSRESPONSE._serialized_end=2756
+  _GETRESULTHASHESREQUEST._serialized_start=2758
+  _GETRESULTHASHESREQUEST._serialized_end=2802
+  _GETRESULTHASHESRESPONSE._serialized_start=2805
+  _GETRESULTHASHESRESPONSE._serialized_end=2959
+  _RESULTHASHES._serialized_start=2961
+  _RESULTHASHES._serialized_end=3012
+  _OPERATIONLOG._serialized_start=3015
+  _OPERATIONLOG._serialized_end=3391
+  _RESULTLOG._serialized_start=3393
+  _RESULTLOG._serialized_end=3496
 # @@protoc_insertion_point(module_scope)

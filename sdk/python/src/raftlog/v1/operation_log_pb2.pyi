@@ -54,6 +54,7 @@ class LoggedOperation(_message.Message):
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
     RESUME_TOKEN_FIELD_NUMBER: _builtins.int
     ERASED_FIELD_NUMBER: _builtins.int
+    EXPIRED_OPERATIONS_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -81,6 +82,10 @@ class LoggedOperation(_message.Message):
     """The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
     original, so the hashes cannot be computed from it.
     """
+    expired_operations: _builtins.int
+    """Only in a watch with with_holes. If not 0, this is a hole: it stands for this many consecutive expired operations, which end at index.
+    It has the term, time, hashes and submission_continues of the last of them, and nothing else.
+    """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -98,10 +103,11 @@ class LoggedOperation(_message.Message):
         attributes_hash: _builtins.int = ...,
         resume_token: _builtins.str = ...,
         erased: _builtins.bool = ...,
+        expired_operations: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "erased", b"erased", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "erased", b"erased", "expired_operations", b"expired_operations", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -117,9 +123,13 @@ class WatchRequest(_message.Message):
     RESUME_TOKEN_FIELD_NUMBER: _builtins.int
     KEEP_ALIVE_FIELD_NUMBER: _builtins.int
     ARCHIVER_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
     SUBJECTS_FIELD_NUMBER: _builtins.int
     SUBJECT_PREFIXES_FIELD_NUMBER: _builtins.int
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
+    SKIP_EXPIRED_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    WITH_HOLES_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     """0 means 1. Must be 0 if resume_token is set."""
     until_current: _builtins.bool
@@ -142,10 +152,19 @@ class WatchRequest(_message.Message):
     """
     archiver: _builtins.bool
     """The caller archives the log, and may take one of the places that are reserved for archivers."""
+    feature_level_max: _builtins.int
+    """The highest feature level that the archiver supports. Below 6, its call holds back the first use of a feature of level 6 for 48 hours.
+    After that first use, it fails with FEATURE_UNAVAILABLE.
+    """
     since_micros: _builtins.int
     """As in ReadRequest. To find the operation, the replicator asks the leader for the commit index, unless allow_stale is set. Must be 0 if
     resume_token is set.
     """
+    skip_expired: _builtins.bool
+    """As in ReadRequest."""
+    expired_through: _builtins.int
+    with_holes: _builtins.bool
+    """For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
@@ -163,21 +182,47 @@ class WatchRequest(_message.Message):
         resume_token: _builtins.str = ...,
         keep_alive: _builtins.bool = ...,
         archiver: _builtins.bool = ...,
+        feature_level_max: _builtins.int = ...,
         subjects: _abc.Iterable[_builtins.str] | None = ...,
         subject_prefixes: _abc.Iterable[_builtins.str] | None = ...,
         since_micros: _builtins.int = ...,
+        skip_expired: _builtins.bool = ...,
+        expired_through: _builtins.int | None = ...,
+        with_holes: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "expired_through", b"expired_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_stale", b"allow_stale", "archiver", b"archiver", "from_index", b"from_index", "keep_alive", b"keep_alive", "resume_token", b"resume_token", "since_micros", b"since_micros", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "until_current", b"until_current"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "archiver", b"archiver", "expired_through", b"expired_through", "feature_level_max", b"feature_level_max", "from_index", b"from_index", "keep_alive", b"keep_alive", "resume_token", b"resume_token", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "until_current", b"until_current", "with_holes", b"with_holes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__expired_through: _TypeAlias = _typing.Literal["expired_through"]  # noqa: Y015
+    _WhichOneofArgType__expired_through: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__expired_through) -> _WhichOneofReturnType__expired_through | None: ...
 
 Global___WatchRequest: _TypeAlias = WatchRequest  # noqa: Y015
 
 @_typing.final
 class WatchResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class CutoffsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     OPERATIONS_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
@@ -186,6 +231,9 @@ class WatchResponse(_message.Message):
     SINCE_INDEX_FIELD_NUMBER: _builtins.int
     LAST_ERASURE_FIELD_NUMBER: _builtins.int
     AWAITS_LEADER_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    CUTOFFS_FIELD_NUMBER: _builtins.int
+    EXPIRY_GENERATION_FIELD_NUMBER: _builtins.int
     commit_index: _builtins.int
     """The replicator's commit index when it sent the message."""
     resume_token: _builtins.str
@@ -202,8 +250,16 @@ class WatchResponse(_message.Message):
     """The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises."""
     awaits_leader: _builtins.bool
     """No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale."""
+    expired_through: _builtins.int
+    """As in ReadResponse."""
+    expiry_generation: _builtins.int
+    """Rises whenever more operations expire. A cache of earlier messages is outdated then."""
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedOperation]: ...
+    @_builtins.property
+    def cutoffs(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """In a message with holes: the last expired operation of each prefix. These cutoffs cover all holes of the message."""
+
     def __init__(
         self,
         *,
@@ -214,10 +270,13 @@ class WatchResponse(_message.Message):
         since_index: _builtins.int = ...,
         last_erasure: _builtins.int = ...,
         awaits_leader: _builtins.bool = ...,
+        expired_through: _builtins.int = ...,
+        cutoffs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        expiry_generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "searched_through", b"searched_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "awaits_leader", b"awaits_leader", "commit_index", b"commit_index", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "awaits_leader", b"awaits_leader", "commit_index", b"commit_index", "cutoffs", b"cutoffs", "expired_through", b"expired_through", "expiry_generation", b"expiry_generation", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__searched_through: _TypeAlias = _typing.Literal["searched_through"]  # noqa: Y015
     _WhichOneofArgType__searched_through: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through"]  # noqa: Y015
@@ -237,6 +296,8 @@ class ReadRequest(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
+    SKIP_EXPIRED_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     """0 means 1."""
     to_index: _builtins.int
@@ -250,6 +311,12 @@ class ReadRequest(_message.Message):
     since_micros: _builtins.int
     """Begin with the first operation at or after this Unix time in microseconds, but not before from_index. If there is none, begin with the
     next operation. 0: no time. Nodes and replicators of version 0.2.0 ignore it: reject a response without since_index.
+    """
+    skip_expired: _builtins.bool
+    """Pass over all expired operations, also over those that expire during the call."""
+    expired_through: _builtins.int
+    """To continue an earlier call: expired_through of its first response, even if that is 0. The call passes over operations that have
+    expired up to this index, and fails if it could select a later one that has expired.
     """
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -270,12 +337,16 @@ class ReadRequest(_message.Message):
         limit: _builtins.int = ...,
         last: _builtins.int = ...,
         since_micros: _builtins.int = ...,
+        skip_expired: _builtins.bool = ...,
+        expired_through: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "expired_through", b"expired_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_stale", b"allow_stale", "from_index", b"from_index", "last", b"last", "limit", b"limit", "since_micros", b"since_micros", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "to_index", b"to_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "expired_through", b"expired_through", "from_index", b"from_index", "last", b"last", "limit", b"limit", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "to_index", b"to_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__expired_through: _TypeAlias = _typing.Literal["expired_through"]  # noqa: Y015
+    _WhichOneofArgType__expired_through: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__expired_through) -> _WhichOneofReturnType__expired_through | None: ...
 
 Global___ReadRequest: _TypeAlias = ReadRequest  # noqa: Y015
 
@@ -287,6 +358,7 @@ class ReadResponse(_message.Message):
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
     SINCE_INDEX_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
     commit_index: _builtins.int
     searched_through: _builtins.int
     """No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
@@ -294,6 +366,10 @@ class ReadResponse(_message.Message):
     """
     since_index: _builtins.int
     """With since_micros: the index at which the call has begun, which is at least 1. Such a call has at least one message. Otherwise 0."""
+    expired_through: _builtins.int
+    """If not 0, the result may lack operations up to this index, because they have expired. The indexes of a call without a filter then have
+    gaps, and a submission may be incomplete. Only with skip_expired can it rise after the first message.
+    """
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedOperation]: ...
     def __init__(
@@ -303,10 +379,11 @@ class ReadResponse(_message.Message):
         commit_index: _builtins.int = ...,
         searched_through: _builtins.int | None = ...,
         since_index: _builtins.int = ...,
+        expired_through: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "searched_through", b"searched_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "operations", b"operations", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "expired_through", b"expired_through", "operations", b"operations", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__searched_through: _TypeAlias = _typing.Literal["searched_through"]  # noqa: Y015
     _WhichOneofArgType__searched_through: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through"]  # noqa: Y015

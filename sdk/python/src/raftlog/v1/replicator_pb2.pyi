@@ -283,12 +283,33 @@ class CopiedOperations(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class CutoffsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     SOURCE_COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     MORE_FOLLOW_FIELD_NUMBER: _builtins.int
     AUDITED_FIELD_NUMBER: _builtins.int
+    CUTOFFS_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     last_index: _builtins.int
     source_commit_index: _builtins.int
@@ -299,6 +320,12 @@ class CopiedOperations(_message.Message):
     """Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions."""
     audited: _builtins.bool
     """The source knows that none of its chunks is from before an erasure. Otherwise the receiver applies all erasures again."""
+    @_builtins.property
+    def cutoffs(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """If the records have holes, the cutoffs that they obey: the last expired index for each prefix. A last hole may end after the range
+        that was asked for.
+        """
+
     def __init__(
         self,
         *,
@@ -308,10 +335,11 @@ class CopiedOperations(_message.Message):
         records: _builtins.bytes = ...,
         more_follow: _builtins.bool = ...,
         audited: _builtins.bool = ...,
+        cutoffs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["audited", b"audited", "first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["audited", b"audited", "cutoffs", b"cutoffs", "first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -694,6 +722,7 @@ class LookUpSubjectsResponse(_message.Message):
     LAST_INDEXES_FIELD_NUMBER: _builtins.int
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     """The committed operations that were searched, inclusive. Earlier operations were dropped."""
     searched_through: _builtins.int
@@ -701,16 +730,21 @@ class LookUpSubjectsResponse(_message.Message):
     def last_indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """For each condition, the last operation with its subject, if that is above unchanged_since; otherwise 0."""
 
+    @_builtins.property
+    def expired_through(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For each condition, the cutoff of its subject, or 0. Empty if nothing has expired."""
+
     def __init__(
         self,
         *,
         last_indexes: _abc.Iterable[_builtins.int] | None = ...,
         first_index: _builtins.int = ...,
         searched_through: _builtins.int = ...,
+        expired_through: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "last_indexes", b"last_indexes", "searched_through", b"searched_through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expired_through", b"expired_through", "first_index", b"first_index", "last_indexes", b"last_indexes", "searched_through", b"searched_through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -736,6 +770,9 @@ class ReplicateLogRequest(_message.Message):
     OUTPUTS_WANTED_FIELD_NUMBER: _builtins.int
     SEAL_HISTORY_FIELD_NUMBER: _builtins.int
     COPIED_FIELD_NUMBER: _builtins.int
+    REJECT_OLD_ARCHIVERS_FIELD_NUMBER: _builtins.int
+    reject_old_archivers: _builtins.bool
+    """A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation."""
     @_builtins.property
     def hello(self) -> Global___NodeHello: ...
     @_builtins.property
@@ -787,12 +824,13 @@ class ReplicateLogRequest(_message.Message):
         outputs_wanted: Global___OutputsWanted | None = ...,
         seal_history: Global___SealHistory | None = ...,
         copied: Global___CopiedOperations | None = ...,
+        reject_old_archivers: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "reject_old_archivers"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -1342,6 +1380,8 @@ class ConsumersControl(_message.Message):
     HANDOVER_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
     LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    REVIEW_EXPIRY_FIELD_NUMBER: _builtins.int
+    OPEN_GATE_LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
     load: _builtins.bytes
     """A part of the committed table for the next epoch, as changes of an empty table, in the encoding of the log."""
     begin: _builtins.int
@@ -1357,6 +1397,12 @@ class ConsumersControl(_message.Message):
     """The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
     comes before begin, or when the level is raised, and then every few seconds.
     """
+    open_gate_log_time_micros: _builtins.int
+    """Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes."""
+    @_builtins.property
+    def review_expiry(self) -> Global___ExpiryReviewRequest:
+        """Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet."""
+
     def __init__(
         self,
         *,
@@ -1367,12 +1413,14 @@ class ConsumersControl(_message.Message):
         handover: _builtins.bool = ...,
         end: _builtins.bool = ...,
         log_time_micros: _builtins.int = ...,
+        review_expiry: Global___ExpiryReviewRequest | None = ...,
+        open_gate_log_time_micros: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros"]  # noqa: Y015
+    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros", "review_expiry", "open_gate_log_time_micros"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
@@ -1387,26 +1435,96 @@ class ConsumersCheckpoint(_message.Message):
     EPOCH_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
+    EXPIRY_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The node ignores the checkpoints of earlier epochs."""
     changes: _builtins.bytes
     """At most 1 MiB, in the encoding of the log."""
     last: _builtins.bool
     """The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked."""
+    expiry: _builtins.bytes
+    """Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it."""
     def __init__(
         self,
         *,
         epoch: _builtins.int = ...,
         changes: _builtins.bytes = ...,
         last: _builtins.bool = ...,
+        expiry: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "epoch", b"epoch", "last", b"last"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "epoch", b"epoch", "expiry", b"expiry", "last", b"last"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConsumersCheckpoint: _TypeAlias = ConsumersCheckpoint  # noqa: Y015
+
+@_typing.final
+class ExpiryReviewRequest(_message.Message):
+    """The leader asks its replicator to announce these rules, and to propose the cutoffs that are due."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RULES_FIELD_NUMBER: _builtins.int
+    GRACE_MICROS_FIELD_NUMBER: _builtins.int
+    TIME_MICROS_FIELD_NUMBER: _builtins.int
+    WAIT_MICROS_FIELD_NUMBER: _builtins.int
+    COMMIT_INDEX_FIELD_NUMBER: _builtins.int
+    BLOCKED_FIELD_NUMBER: _builtins.int
+    grace_micros: _builtins.int
+    time_micros: _builtins.int
+    """The time of the log, as Unix time in microseconds."""
+    wait_micros: _builtins.int
+    """No cutoff moves for this long, because the node has started recently or the time of the log has jumped."""
+    commit_index: _builtins.int
+    blocked: _builtins.bool
+    """The node would append no $expire operation now."""
+    @_builtins.property
+    def rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """As values of --expire."""
+
+    def __init__(
+        self,
+        *,
+        rules: _abc.Iterable[_builtins.str] | None = ...,
+        grace_micros: _builtins.int = ...,
+        time_micros: _builtins.int = ...,
+        wait_micros: _builtins.int = ...,
+        commit_index: _builtins.int = ...,
+        blocked: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "commit_index", b"commit_index", "grace_micros", b"grace_micros", "rules", b"rules", "time_micros", b"time_micros", "wait_micros", b"wait_micros"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExpiryReviewRequest: _TypeAlias = ExpiryReviewRequest  # noqa: Y015
+
+@_typing.final
+class ExpiryReviewResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EPOCH_FIELD_NUMBER: _builtins.int
+    PREFIXES_FIELD_NUMBER: _builtins.int
+    epoch: _builtins.int
+    """The node ignores the responses of earlier epochs."""
+    @_builtins.property
+    def prefixes(self) -> _containers.RepeatedCompositeFieldContainer[_status_pb2.PrefixExpiry]: ...
+    def __init__(
+        self,
+        *,
+        epoch: _builtins.int = ...,
+        prefixes: _abc.Iterable[_status_pb2.PrefixExpiry] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch", b"epoch", "prefixes", b"prefixes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExpiryReviewResponse: _TypeAlias = ExpiryReviewResponse  # noqa: Y015
 
 @_typing.final
 class OutputsWanted(_message.Message):
@@ -1477,6 +1595,8 @@ class ReplicateLogResponse(_message.Message):
     CHECKPOINT_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
     OUTPUTS_FIELD_NUMBER: _builtins.int
+    EXPIRY_FIELD_NUMBER: _builtins.int
+    ARCHIVER_CALL_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def position(self) -> Global___Position: ...
     @_builtins.property
@@ -1499,6 +1619,12 @@ class ReplicateLogResponse(_message.Message):
     def history(self) -> Global___HistoryRequest: ...
     @_builtins.property
     def outputs(self) -> Global___EmittedOutputs: ...
+    @_builtins.property
+    def expiry(self) -> Global___ExpiryReviewResponse: ...
+    @_builtins.property
+    def archiver_call(self) -> Global___ArchiverCall:
+        """Only if the request headers of the stream contain raftlog-archiver-calls."""
+
     def __init__(
         self,
         *,
@@ -1513,16 +1639,47 @@ class ReplicateLogResponse(_message.Message):
         checkpoint: Global___ConsumersCheckpoint | None = ...,
         history: Global___HistoryRequest | None = ...,
         outputs: Global___EmittedOutputs | None = ...,
+        expiry: Global___ExpiryReviewResponse | None = ...,
+        archiver_call: Global___ArchiverCall | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "executor", b"executor", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "executor", b"executor", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs", "expiry", "archiver_call"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
 Global___ReplicateLogResponse: _TypeAlias = ReplicateLogResponse  # noqa: Y015
+
+@_typing.final
+class ArchiverCall(_message.Message):
+    """The latest call of an archiver that a process knows of."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OLD_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    AGE_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    old: _builtins.bool
+    """The archiver does not support feature level 6."""
+    name: _builtins.str
+    """Tells people which archiver it is. At most 256 bytes."""
+    age_milliseconds: _builtins.int
+    def __init__(
+        self,
+        *,
+        old: _builtins.bool = ...,
+        name: _builtins.str = ...,
+        age_milliseconds: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_milliseconds", b"age_milliseconds", "name", b"name", "old", b"old"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ArchiverCall: _TypeAlias = ArchiverCall  # noqa: Y015
 
 @_typing.final
 class Results(_message.Message):

@@ -48,6 +48,68 @@ ROLE_LEADER: Role.ValueType  # 5
 ROLE_LEARNER: Role.ValueType  # 6
 Global___Role: _TypeAlias = Role  # noqa: Y015
 
+class _ExpiryObstacleKind:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ExpiryObstacleKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ExpiryObstacleKind.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    EXPIRY_OBSTACLE_KIND_UNSPECIFIED: _ExpiryObstacleKind.ValueType  # 0
+    EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL: _ExpiryObstacleKind.ValueType  # 1
+    """The cluster is below feature level 6."""
+    EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE: _ExpiryObstacleKind.ValueType  # 2
+    """A member lacks --retain-all, or has an executor."""
+    EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER: _ExpiryObstacleKind.ValueType  # 3
+    """An archiver that does not support feature level 6 has called recently."""
+    EXPIRY_OBSTACLE_KIND_NO_REPLICATOR: _ExpiryObstacleKind.ValueType  # 4
+    """The leader's replicator is not connected, or has not reported yet."""
+
+class ExpiryObstacleKind(_ExpiryObstacleKind, metaclass=_ExpiryObstacleKindEnumTypeWrapper): ...
+
+EXPIRY_OBSTACLE_KIND_UNSPECIFIED: ExpiryObstacleKind.ValueType  # 0
+EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL: ExpiryObstacleKind.ValueType  # 1
+"""The cluster is below feature level 6."""
+EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE: ExpiryObstacleKind.ValueType  # 2
+"""A member lacks --retain-all, or has an executor."""
+EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER: ExpiryObstacleKind.ValueType  # 3
+"""An archiver that does not support feature level 6 has called recently."""
+EXPIRY_OBSTACLE_KIND_NO_REPLICATOR: ExpiryObstacleKind.ValueType  # 4
+"""The leader's replicator is not connected, or has not reported yet."""
+Global___ExpiryObstacleKind: _TypeAlias = ExpiryObstacleKind  # noqa: Y015
+
+class _PrefixExpiryState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _PrefixExpiryStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PrefixExpiryState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    PREFIX_EXPIRY_STATE_UNSPECIFIED: _PrefixExpiryState.ValueType  # 0
+    """The rule is not in the log yet, or ExpiryStatus has an obstacle."""
+    PREFIX_EXPIRY_STATE_ANNOUNCED: _PrefixExpiryState.ValueType  # 1
+    """The rule is new or shorter, and acts at next_time_micros."""
+    PREFIX_EXPIRY_STATE_WAITING: _PrefixExpiryState.ValueType  # 2
+    """The rule is not new, but waits until next_time_micros, because the leader has started recently or the time of the log has jumped."""
+    PREFIX_EXPIRY_STATE_ACTIVE: _PrefixExpiryState.ValueType  # 3
+    PREFIX_EXPIRY_STATE_RETIRED: _PrefixExpiryState.ValueType  # 4
+    """The prefix has no rule any more. Its cutoff stays."""
+    PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES: _PrefixExpiryState.ValueType  # 5
+    """The rule cannot act, because 256 other prefixes have cutoffs."""
+
+class PrefixExpiryState(_PrefixExpiryState, metaclass=_PrefixExpiryStateEnumTypeWrapper): ...
+
+PREFIX_EXPIRY_STATE_UNSPECIFIED: PrefixExpiryState.ValueType  # 0
+"""The rule is not in the log yet, or ExpiryStatus has an obstacle."""
+PREFIX_EXPIRY_STATE_ANNOUNCED: PrefixExpiryState.ValueType  # 1
+"""The rule is new or shorter, and acts at next_time_micros."""
+PREFIX_EXPIRY_STATE_WAITING: PrefixExpiryState.ValueType  # 2
+"""The rule is not new, but waits until next_time_micros, because the leader has started recently or the time of the log has jumped."""
+PREFIX_EXPIRY_STATE_ACTIVE: PrefixExpiryState.ValueType  # 3
+PREFIX_EXPIRY_STATE_RETIRED: PrefixExpiryState.ValueType  # 4
+"""The prefix has no rule any more. Its cutoff stays."""
+PREFIX_EXPIRY_STATE_TOO_MANY_PREFIXES: PrefixExpiryState.ValueType  # 5
+"""The rule cannot act, because 256 other prefixes have cutoffs."""
+Global___PrefixExpiryState: _TypeAlias = PrefixExpiryState  # noqa: Y015
+
 class _HistoryState:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -249,6 +311,8 @@ class NodeStatus(_message.Message):
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
     LOG_TIME_OFFSET_MICROS_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
+    FEATURE_GATE_FIELD_NUMBER: _builtins.int
+    EXPIRY_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 while unformed."""
     member_id: _builtins.int
@@ -367,6 +431,14 @@ class NodeStatus(_message.Message):
     def history(self) -> Global___HistoryStatus:
         """Absent if the member drops old operations, and from old versions, which have their history in the node's log."""
 
+    @_builtins.property
+    def feature_gate(self) -> Global___FeatureGateStatus:
+        """Absent while the features of level 6 may be used, and from old versions."""
+
+    @_builtins.property
+    def expiry(self) -> Global___ExpiryStatus:
+        """Absent if the node has no --expire and knows of no cutoff, and from old versions."""
+
     def __init__(
         self,
         *,
@@ -424,10 +496,12 @@ class NodeStatus(_message.Message):
         attributes_hash: _builtins.int = ...,
         log_time_offset_micros: _builtins.int | None = ...,
         history: Global___HistoryStatus | None = ...,
+        feature_gate: Global___FeatureGateStatus | None = ...,
+        expiry: Global___ExpiryStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__commit_hash: _TypeAlias = _typing.Literal["commit_hash"]  # noqa: Y015
     _WhichOneofArgType__commit_hash: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash"]  # noqa: Y015
@@ -439,6 +513,172 @@ class NodeStatus(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__log_time_offset_micros) -> _WhichOneofReturnType__log_time_offset_micros | None: ...
 
 Global___NodeStatus: _TypeAlias = NodeStatus  # noqa: Y015
+
+@_typing.final
+class ExpiryStatus(_message.Message):
+    """Expiry by prefix. The leader's rules apply, so other members report only configured_rules and grace_milliseconds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONFIGURED_RULES_FIELD_NUMBER: _builtins.int
+    GRACE_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    PREFIXES_FIELD_NUMBER: _builtins.int
+    grace_milliseconds: _builtins.int
+    @_builtins.property
+    def configured_rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The values of this node's --expire and --expire-grace."""
+
+    @_builtins.property
+    def obstacle(self) -> Global___ExpiryObstacle:
+        """Why the leader applies no rule now; absent if it does."""
+
+    @_builtins.property
+    def prefixes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PrefixExpiry]:
+        """Each prefix that has a rule or a cutoff, in ascending order. Empty while the leader's replicator has not reported."""
+
+    def __init__(
+        self,
+        *,
+        configured_rules: _abc.Iterable[_builtins.str] | None = ...,
+        grace_milliseconds: _builtins.int = ...,
+        obstacle: Global___ExpiryObstacle | None = ...,
+        prefixes: _abc.Iterable[Global___PrefixExpiry] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["obstacle", b"obstacle"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configured_rules", b"configured_rules", "grace_milliseconds", b"grace_milliseconds", "obstacle", b"obstacle", "prefixes", b"prefixes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExpiryStatus: _TypeAlias = ExpiryStatus  # noqa: Y015
+
+@_typing.final
+class ExpiryObstacle(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    kind: Global___ExpiryObstacleKind.ValueType
+    """Later versions may add kinds."""
+    message: _builtins.str
+    """One line, for people, which says what to do. Its wording may change."""
+    def __init__(
+        self,
+        *,
+        kind: Global___ExpiryObstacleKind.ValueType = ...,
+        message: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "message", b"message"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExpiryObstacle: _TypeAlias = ExpiryObstacle  # noqa: Y015
+
+@_typing.final
+class PrefixExpiry(_message.Message):
+    """The expiry of one prefix, as the leader last examined it. Times are those of the log, as Unix time in microseconds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PREFIX_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    RULE_FIELD_NUMBER: _builtins.int
+    AFTER_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    AT_LATEST_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    EXPIRED_OPERATIONS_FIELD_NUMBER: _builtins.int
+    FREED_BYTES_FIELD_NUMBER: _builtins.int
+    NEXT_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    NEXT_OPERATIONS_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    UNFINISHED_OPERATIONS_FIELD_NUMBER: _builtins.int
+    prefix: _builtins.str
+    state: Global___PrefixExpiryState.ValueType
+    """Later versions may add states."""
+    rule: _builtins.str
+    """The rule as the value of --expire, and its ages. Empty and 0 for a retired prefix."""
+    after_milliseconds: _builtins.int
+    at_latest_milliseconds: _builtins.int
+    expired_through: _builtins.int
+    """The cutoff: the index of the last expired operation; 0 if none has expired."""
+    expired_operations: _builtins.int
+    """The operations that have expired since the prefix got its rule."""
+    freed_bytes: _builtins.int
+    """The bytes by which expiry of this prefix has shrunk the chunks of the leader's replicator."""
+    next_time_micros: _builtins.int
+    """The earliest time at which the cutoff moves again. During a grace period, that is its end."""
+    next_operations: _builtins.int
+    """The kept operations that will be old enough at that time. Absent until they are counted."""
+    unfinished_operations: _builtins.int
+    """The operations that the second age has taken before a consumer had finished them, since this leader began to serve consumers. An
+    operation counts once for each such consumer.
+    """
+    @_builtins.property
+    def hold(self) -> Global___ExpiryHold:
+        """Absent unless a consumer keeps operations that are old enough from expiring."""
+
+    def __init__(
+        self,
+        *,
+        prefix: _builtins.str = ...,
+        state: Global___PrefixExpiryState.ValueType = ...,
+        rule: _builtins.str = ...,
+        after_milliseconds: _builtins.int = ...,
+        at_latest_milliseconds: _builtins.int | None = ...,
+        expired_through: _builtins.int = ...,
+        expired_operations: _builtins.int = ...,
+        freed_bytes: _builtins.int = ...,
+        next_time_micros: _builtins.int = ...,
+        next_operations: _builtins.int | None = ...,
+        hold: Global___ExpiryHold | None = ...,
+        unfinished_operations: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_at_latest_milliseconds", b"_at_latest_milliseconds", "_next_operations", b"_next_operations", "at_latest_milliseconds", b"at_latest_milliseconds", "hold", b"hold", "next_operations", b"next_operations"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_latest_milliseconds", b"_at_latest_milliseconds", "_next_operations", b"_next_operations", "after_milliseconds", b"after_milliseconds", "at_latest_milliseconds", b"at_latest_milliseconds", "expired_operations", b"expired_operations", "expired_through", b"expired_through", "freed_bytes", b"freed_bytes", "hold", b"hold", "next_operations", b"next_operations", "next_time_micros", b"next_time_micros", "prefix", b"prefix", "rule", b"rule", "state", b"state", "unfinished_operations", b"unfinished_operations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__at_latest_milliseconds: _TypeAlias = _typing.Literal["at_latest_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__at_latest_milliseconds: _TypeAlias = _typing.Literal["_at_latest_milliseconds", b"_at_latest_milliseconds"]  # noqa: Y015
+    _WhichOneofReturnType__next_operations: _TypeAlias = _typing.Literal["next_operations"]  # noqa: Y015
+    _WhichOneofArgType__next_operations: _TypeAlias = _typing.Literal["_next_operations", b"_next_operations"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__at_latest_milliseconds) -> _WhichOneofReturnType__at_latest_milliseconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__next_operations) -> _WhichOneofReturnType__next_operations | None: ...
+
+Global___PrefixExpiry: _TypeAlias = PrefixExpiry  # noqa: Y015
+
+@_typing.final
+class ExpiryHold(_message.Message):
+    """The consumer that holds a cutoff back the most."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSUMER_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    HELD_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    consumer: _builtins.str
+    index: _builtins.int
+    """The oldest operation that it keeps from expiring. Clients that may read this operation get its subject that way."""
+    held_milliseconds: _builtins.int
+    """How long ago that operation reached the age of the rule."""
+    def __init__(
+        self,
+        *,
+        consumer: _builtins.str = ...,
+        index: _builtins.int = ...,
+        held_milliseconds: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumer", b"consumer", "held_milliseconds", b"held_milliseconds", "index", b"index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExpiryHold: _TypeAlias = ExpiryHold  # noqa: Y015
 
 @_typing.final
 class HistoryStatus(_message.Message):
@@ -576,6 +816,34 @@ class NotReadyReason(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NotReadyReason: _TypeAlias = NotReadyReason  # noqa: Y015
+
+@_typing.final
+class FeatureGateStatus(_message.Message):
+    """The features of level 6 wait for that level, or for an old archiver."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OLD_ARCHIVER_FIELD_NUMBER: _builtins.int
+    WAITING_FLAGS_FIELD_NUMBER: _builtins.int
+    old_archiver: _builtins.str
+    """One line, for people, about the old archiver. Empty below feature level 6. Only the leader knows of all archivers."""
+    @_builtins.property
+    def waiting_flags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The flags of this node and its replicator that have no effect meanwhile."""
+
+    def __init__(
+        self,
+        *,
+        old_archiver: _builtins.str = ...,
+        waiting_flags: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["old_archiver", b"old_archiver", "waiting_flags", b"waiting_flags"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FeatureGateStatus: _TypeAlias = FeatureGateStatus  # noqa: Y015
 
 @_typing.final
 class FeatureLevelWait(_message.Message):
