@@ -84,12 +84,17 @@ async def append(client: raftlog.AsyncClient, call: Json, timeout: float) -> Jso
 def selection(call: Json) -> Json:
     subjects = call.get("subjects") or None
     prefixes = call.get("prefixes") or None
-    return {"subjects": subjects, "prefixes": prefixes, "from_index": call.get("from", 0)}
+    expiry: Json = {name: call[name] for name in ("skip_expired", "expired_through") if name in call}
+    return {"subjects": subjects, "prefixes": prefixes, "from_index": call.get("from", 0), **expiry}
 
 
 async def read(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
     history = await client.read(**selection(call), timeout=timeout)
-    return {"operations": list(map(view, history.operations)), "searched_through": history.searched_through}
+    return {
+        "operations": list(map(view, history.operations)),
+        "searched_through": history.searched_through,
+        "expired_through": history.expired_through,
+    }
 
 
 async def watch(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
@@ -150,7 +155,12 @@ class Workers:
 
         async def handle(delivery: raftlog.Delivery) -> None:
             outcome: asyncio.Future[str] = loop.create_future()
-            about = {"worker": call["worker"], "key": delivery.id, "attempt": delivery.attempt}
+            about = {
+                "worker": call["worker"],
+                "key": delivery.id,
+                "attempt": delivery.attempt,
+                "postponements": delivery.postponements,
+            }
             self._deliveries.put_nowait({"handler": len(self._outcomes), **about, **view(delivery.operation)})
             self._outcomes.append(outcome)
             if delivery.operation.data == b"block":
@@ -160,7 +170,12 @@ class Workers:
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.wait([outcome])
             said = await outcome
-            errors = {"park": raftlog.ParkError(said), "delay": raftlog.RetryAfterError(86_400, said)}
+            errors = {
+                "park": raftlog.ParkError(said),
+                "delay": raftlog.RetryAfterError(86_400, said),
+                "postpone": raftlog.PostponeError(2 * 86_400),
+                "yield": raftlog.PostponeError(0.001),
+            }
             if said != "ack":
                 raise errors.get(said.split()[0], RuntimeError(said))
 
@@ -181,6 +196,8 @@ class Workers:
             attempt_timeout=call.get("attempt_timeout_ms", 0) / 1000 or None,
             delay=call["delay_ms"] / 1000 if "delay_ms" in call else None,
             backoff_max=0.001,
+            max_leases=call.get("max_leases"),
+            max_rate=call.get("max_rate"),
         )
         named = {"concurrency": call["concurrency"], "stop": stop, "drain": call.get("drain_ms", 0) / 1000}
         address = call.get("address", sys.argv[-1])
@@ -222,6 +239,8 @@ def failure(error: raftlog.Error) -> Json:
         answer.update(subject=error.subject, index=error.index)
     if isinstance(error, raftlog.NotExecutedError):
         answer.update(first_index=error.first_index, cause=error.cause)
+    if isinstance(error, raftlog.ExpiredError):
+        answer.update(expired=error.expired_through)
     return answer
 
 

@@ -1,6 +1,7 @@
 // The calls of the scenarios that all SDKs share, as tests/processes/src/drivers/mod.rs describes them. It runs in Node.js and in a page.
 
-import { AppendError, Client, type NewOperation, type Operation, ParkError, RaftlogError, RetryAfterError } from "../src/index.js";
+import { AppendError, Client, ExpiredError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "../src/index.js";
+import type { NewOperation, Operation } from "../src/index.js";
 
 export interface Call {
   call: string;
@@ -22,6 +23,10 @@ export interface Call {
   attempt_timeout_ms?: number;
   drain_ms?: number;
   delay_ms?: number;
+  max_leases?: number;
+  max_rate?: string;
+  skip_expired?: boolean;
+  expired_through?: number;
   subject?: string;
   resume_token?: string;
   handler?: number;
@@ -52,11 +57,11 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
   stops.set(call.worker, stop);
   await new Client(call.address ?? addresses, { timeout: 2_000, logger: { warn: (line) => warnings.push(line) } }).consume(
     call.name ?? "",
-    { start: "first", prefixes: call.prefixes, update: call.update, ...timeouts, backoffMax: 1 },
-    async ({ operation, id, attempt, signal }) => {
+    { start: "first", prefixes: call.prefixes, update: call.update, ...timeouts, backoffMax: 1, maxLeases: call.max_leases, maxRate: call.max_rate },
+    async ({ operation, id, attempt, postponements, signal }) => {
       const said = await new Promise<string>((finish) => {
         const cancelled = new Promise((resolve) => signal.addEventListener("abort", resolve)).then(() => call.stubborn || finish("cancelled"));
-        void delivered.write({ handler: handlers.length, worker: call.worker, key: id, attempt, ...view(operation) });
+        void delivered.write({ handler: handlers.length, worker: call.worker, key: id, attempt, postponements, ...view(operation) });
         handlers.push({ finish, cancelled });
         if (operation.text !== "block") return;
         const until = performance.now() + BLOCK_TIME;
@@ -66,6 +71,8 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
       });
       if (said.startsWith("park")) throw new ParkError(said);
       if (said.startsWith("delay")) throw new RetryAfterError(86_400_000, said);
+      if (said === "postpone") throw new PostponeError(2 * 86_400_000);
+      if (said === "yield") throw new PostponeError(1);
       if (said !== "ack") throw said === "panic" ? Object.create(null) : new Error(said);
     },
     { concurrency: call.concurrency, signal: stop.signal, drain: call.drain_ms },
@@ -77,6 +84,7 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
   const client = clients.get(addresses) ?? new Client(addresses, { logger });
   clients.set(addresses, client);
   const { timeout_ms: timeout, subjects, prefixes, from, wait, name = "", subject = "" } = call;
+  const selection = { subjects, prefixes, from, skipExpired: call.skip_expired, expiredThrough: call.expired_through };
   switch (call.call) {
     case "append": {
       const unchangedSince = Object.fromEntries((call.conditions ?? []).map((it) => [it.subject, it.unchanged_since]));
@@ -84,12 +92,12 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
       return { first_index: firstIndex, results: results.map((it) => it && new TextDecoder().decode(it)) };
     }
     case "read": {
-      const { operations, searchedThrough } = await client.read({ subjects, prefixes, from }, { timeout });
-      return { operations: operations.map(view), searched_through: searchedThrough };
+      const { operations, searchedThrough, expiredThrough = 0 } = await client.read(selection, { timeout });
+      return { operations: operations.map(view), searched_through: searchedThrough, expired_through: expiredThrough };
     }
     case "watch": {
       const operations: CallResult[] = [];
-      for await (const operation of client.follow({ subjects, prefixes, from }, { signal: AbortSignal.timeout(timeout) })) {
+      for await (const operation of client.follow(selection, { signal: AbortSignal.timeout(timeout) })) {
         if (operations.push(view(operation)) === call.count) return { operations };
       }
       return { error: "TIMED_OUT" };
@@ -136,6 +144,7 @@ export async function answer(addresses: string, call: Call): Promise<CallResult>
     return await make(addresses, call);
   } catch (error) {
     if (!(error instanceof RaftlogError)) throw error;
+    if (error instanceof ExpiredError) return { error: error.reason, expired: error.expiredThrough };
     return { ...error.details, error: error.reason, message: error.message, appended: error instanceof AppendError ? error.appended : null };
   }
 }

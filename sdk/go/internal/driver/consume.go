@@ -48,6 +48,10 @@ func (c call) consume(ctx context.Context) (object, error) {
 		BackoffMax:     time.Millisecond,
 		Update:         c.Update,
 		AttemptTimeout: time.Duration(c.AttemptTimeoutMs) * time.Millisecond,
+		MaxRate:        c.MaxRate,
+	}
+	if c.MaxLeases != nil {
+		settings.MaxLeases = cmp.Or(*c.MaxLeases, -1)
 	}
 	drain := raftlog.WithDrain(time.Duration(c.DrainMs) * time.Millisecond)
 	options := []raftlog.ConsumeOption{raftlog.WithConcurrency(c.Concurrency), drain}
@@ -76,7 +80,10 @@ func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
 	h := handler{make(chan string, 1), make(chan struct{})}
 	number := lastHandler.Add(1)
 	handlers.Store(number, h)
-	deliveries <- object{"handler": number, "worker": c.Worker, "key": d.ID(), "attempt": d.Attempt, "index": d.Index, "subject": d.Subject, "data": string(d.Data)}
+	deliveries <- object{
+		"handler": number, "worker": c.Worker, "key": d.ID(), "attempt": d.Attempt, "postponements": d.Postponements,
+		"index": d.Index, "subject": d.Subject, "data": string(d.Data),
+	}
 	if string(d.Data) == "block" {
 		time.Sleep(blockTime)
 		return nil
@@ -97,6 +104,10 @@ func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
 			return raftlog.Park(err)
 		case "delay":
 			return raftlog.RetryAfter(24*time.Hour, err)
+		case "postpone":
+			return raftlog.Postpone(48 * time.Hour)
+		case "yield":
+			return raftlog.Postpone(time.Millisecond)
 		case "panic":
 			panic(text)
 		}

@@ -37,12 +37,16 @@ type call struct {
 	Query              string
 	Subject            string
 	ResumeToken        string `json:"resume_token"`
+	SkipExpired        bool   `json:"skip_expired"`
+	ExpiredThrough     uint64 `json:"expired_through"`
 
 	Name, Worker, Outcome, Address string
 	Update, Stubborn               bool
 	AttemptTimeoutMs               int64  `json:"attempt_timeout_ms"`
 	DrainMs                        int64  `json:"drain_ms"`
 	DelayMs                        *int64 `json:"delay_ms"`
+	MaxLeases                      *int32 `json:"max_leases"`
+	MaxRate                        string `json:"max_rate"`
 	Concurrency                    int
 	LeaseTimeoutMs                 int64 `json:"lease_timeout_ms"`
 	Handler                        uint64
@@ -90,12 +94,14 @@ func (c call) run(client *raftlog.Client) (object, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(c.TimeoutMs)*time.Millisecond)
 	defer cancel()
 	selection := raftlog.Selection{Subjects: c.Subjects, Prefixes: c.Prefixes, From: c.From, ResumeToken: c.ResumeToken}
+	selection.SkipExpired = c.SkipExpired
+	selection.ExpiredThrough = c.ExpiredThrough
 	switch c.Call {
 	case "append":
 		return c.append(ctx, client)
 	case "read":
 		history, err := client.Read(ctx, selection)
-		return object{"operations": describe(history.Operations), "searched_through": history.SearchedThrough}, err
+		return object{"operations": describe(history.Operations), "searched_through": history.SearchedThrough, "expired_through": history.ExpiredThrough}, err
 	case "watch":
 		var operations []raftlog.Operation
 		for operation, err := range client.Watch(ctx, selection) {
@@ -171,7 +177,10 @@ func (c call) failure(err error) object {
 	answer := object{"error": failed.Reason, "message": err.Error()}
 	var conflict *raftlog.ConditionFailedError
 	var committed *raftlog.NotExecutedError
+	var expired *raftlog.ExpiredError
 	switch {
+	case errors.As(err, &expired):
+		answer["expired"] = expired.ExpiredThrough
 	case errors.As(err, &conflict):
 		answer["subject"] = conflict.Subject
 		answer["index"] = conflict.Index

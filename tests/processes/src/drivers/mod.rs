@@ -6,7 +6,7 @@
 //! | `call` | fields besides `timeout_ms` | response |
 //! | --- | --- | --- |
 //! | `append` | `operations` (`data`, `subject`, `headers`), `conditions` (`subject`, `unchanged_since`), `wait` | `first_index`, `results` |
-//! | `read` | `subjects`, `prefixes`, `from` | `operations` (`index`, `subject`, `data`), `searched_through` |
+//! | `read` | `subjects`, `prefixes`, `from`, `skip_expired`, `expired_through` | `operations` (`index`, `subject`, `data`), `searched_through`, `expired_through` |
 //! | `watch` | the same, and `count` | `operations` |
 //! | `batches` | `subjects`, `resume_token`, `count` | the first `batches` of a watch with that many operations, and the last `resume_token` |
 //! | `pause`, `resume` | `name` | `paused` |
@@ -15,15 +15,16 @@
 //! | `query` | `query` | `result`, `index` |
 //! | `consume` | `name`, `prefixes`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end: `warnings`, except in Rust |
 //! | `stop` | `worker` | |
-//! | `delivery` | | when the next handler begins: its number `handler`, `worker`, `key` (the ID), `attempt`, `index`, `subject`, `data` |
-//! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `fail`, `panic`, `park` or `delay` (for a day) | |
+//! | `delivery` | | when the next handler begins: its number `handler`, `worker`, `key` (the ID), `attempt`, `postponements`, `index`, `subject`, `data` |
+//! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `fail`, `panic`, `park`, `delay` (for a day), `postpone` (for two days) or `yield` (postpones for 1 ms) | |
 //! | `cancelled` | `handler` | when it is cancelled |
 //!
-//! `consume` may also have `update`, `attempt_timeout_ms`, `delay_ms`, `drain_ms`, another `address`, and `stubborn`, with which handlers
-//! ignore their cancellation. The handler of an operation with the data `block` blocks its thread for 300 ms, and acknowledges it.
+//! `consume` may also have `update`, `attempt_timeout_ms`, `delay_ms`, `drain_ms`, `max_leases`, `max_rate`, another `address`, and
+//! `stubborn`, with which handlers ignore their cancellation.
+//! The handler of an operation with the data `block` blocks its thread for 300 ms, and acknowledges it.
 //!
 //! A failure has a reason in `error`. That of an append has `appended` (`no`, `unknown` or `yes`), with `yes` also `first_index`, and
-//! after a failed condition `subject` and `index`.
+//! after a failed condition `subject` and `index`. The SDK's error for expired operations has their last index in `expired`.
 
 mod deliver;
 mod process;
@@ -85,6 +86,12 @@ impl SdkLanguage {
 impl BuiltSdkTestDriver {
     fn process(command: Command) -> Self {
         Self(SdkTestDriverProgram::Process(Box::new(command)))
+    }
+
+    /// The drivers for Rust, Go, Python and TypeScript.
+    pub fn of_all_sdks() -> Vec<Self> {
+        let with_grpc = SdkLanguage::ALL.map(SdkLanguage::build);
+        with_grpc.into_iter().chain([Self::typescript(&[])]).collect()
     }
 
     /// `raftctl deliver`, which has only the calls about workers. A delivery has only `handler`, `index` and `subject`.

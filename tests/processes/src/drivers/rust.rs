@@ -115,7 +115,10 @@ async fn append(client: &Client, call: &Value) -> Value {
 
 async fn read(client: &Client, call: &Value) -> Result<Value, Error> {
     let history = client.log().read_selected(selection(call)).collect().await?;
-    Ok(json!({"operations": listed(&history.operations), "searched_through": history.searched_through}))
+    Ok(json!({
+        "operations": listed(&history.operations), "searched_through": history.searched_through,
+        "expired_through": history.expired_through,
+    }))
 }
 
 async fn watch(client: &Client, call: &Value) -> Result<Value, Error> {
@@ -123,7 +126,11 @@ async fn watch(client: &Client, call: &Value) -> Result<Value, Error> {
     let mut watch = client.log().watch_selected(selection(call), false);
     let mut operations = Vec::new();
     while operations.len() < count {
-        operations.extend(watch.next().await?.expect("a watch has no end").operations);
+        let batch = watch.next().await;
+        if let (Err(error), Some(expired)) = (&batch, watch.expired()) {
+            return Ok(json!({"error": reason_of(error), "expired": expired.expired_through}));
+        }
+        operations.extend(batch?.expect("a watch has no end").operations);
     }
     operations.truncate(count);
     Ok(json!({"operations": listed(&operations)}))
@@ -174,7 +181,13 @@ fn progress(consumer: Consumer) -> Value {
 }
 
 fn selection(call: &Value) -> Selection {
-    let selection = Selection::new().from_index(number(&call["from"]));
+    let selection = Selection::new()
+        .from_index(number(&call["from"]))
+        .skip_expired(call["skip_expired"] == true);
+    let selection = call["expired_through"]
+        .as_u64()
+        .into_iter()
+        .fold(selection, Selection::expired_through);
     let selection = items(&call["subjects"])
         .map(text)
         .fold(selection, Selection::subject);

@@ -52,6 +52,14 @@ impl ScriptedConsumerWorkers {
             Some(delay) => worker.delay(Duration::from_millis(delay)),
             None => worker,
         };
+        let worker = match call["max_leases"].as_u64() {
+            Some(leases) => worker.max_leases(u32::try_from(leases).expect("a small number")),
+            None => worker,
+        };
+        let worker = call["max_rate"]
+            .as_str()
+            .into_iter()
+            .fold(worker, Worker::max_rate);
         let stop = self.stop(call);
         let call = Arc::new(call.clone());
         let handler = move |delivery| Arc::clone(&self).handle(Arc::clone(&call), delivery);
@@ -82,7 +90,7 @@ impl ScriptedConsumerWorkers {
     async fn handle(self: Arc<Self>, call: Arc<Value>, delivery: Delivery) -> Result<(), HandlerError> {
         let operation = &delivery.operation;
         let mut outcome = self.begin(json!({
-            "worker": call["worker"], "key": delivery.id(), "attempt": delivery.attempt,
+            "worker": call["worker"], "key": delivery.id(), "attempt": delivery.attempt, "postponements": delivery.postponements,
             "index": operation.index, "subject": operation.subject, "data": String::from_utf8_lossy(&operation.data),
         }));
         if operation.data == "block" {
@@ -100,6 +108,8 @@ impl ScriptedConsumerWorkers {
             Some("ack") => Ok(()),
             Some("park") => Err(HandlerError::park(said)),
             Some("delay") => Err(HandlerError::retry_after(Duration::from_hours(24), said)),
+            Some("postpone") => Err(HandlerError::postpone(Duration::from_hours(48))),
+            Some("yield") => Err(HandlerError::postpone(Duration::from_millis(1))),
             Some("panic") => panic!("{said}"),
             _ => Err(said.into()),
         }

@@ -11,9 +11,9 @@ use raftlog_client::consumer::{ConsumerSettings, DeclareConsumerRequest, QueueSt
 use serde_json::json;
 
 use super::workers::{LONG_LEASE, SHORT_LEASE, SdkConsumerWorkerFixture, assert_warned};
-use super::{batches, links, steering};
+use super::{batches, jobs, links, steering};
 
-/// Also runs the scenarios of [`links`], [`steering`] and [`batches`].
+/// Also runs the scenarios of [`links`], [`steering`], [`jobs`] and [`batches`].
 pub(super) async fn run_scenarios(built: BuiltSdkTestDriver) {
     let mut cluster = links::start_cluster().await;
     let stage = SdkConsumerWorkerFixture::new(built, &cluster);
@@ -27,24 +27,30 @@ pub(super) async fn run_scenarios(built: BuiltSdkTestDriver) {
     );
     tokio::join!(
         Box::pin(steering::run_scenarios(&stage)),
+        Box::pin(jobs::run_scenarios(&stage)),
         Box::pin(batches::run_scenarios(&stage)),
         Box::pin(links::run_on_cluster(&stage, &cluster)),
     );
 }
 
-pub(super) async fn run_with_release(built: BuiltSdkTestDriver, released: &ReleasedBinaries) {
+pub(super) async fn start_release(released: &ReleasedBinaries) -> TestCluster {
     let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&released.path("raft-node"));
     let replicator = released.path("raft-replicator");
     cluster.replicator(1).install_from(&replicator);
     cluster.start_all();
-    let stage = SdkConsumerWorkerFixture::new(built, &cluster);
+    let client = cluster.client(raftlog_client::Options::default());
     eventually("the feature level of consumers", async || {
-        let listed = stage.client.list_consumers().await;
+        let listed = client.list_consumers().await;
         listed.map(drop).map_err(|error| error.to_string())
     })
     .await;
+    cluster
+}
 
+pub(super) async fn run_with_release(built: BuiltSdkTestDriver, released: &ReleasedBinaries) {
+    let cluster = start_release(released).await;
+    let stage = SdkConsumerWorkerFixture::new(built, &cluster);
     let (first, _) = stage.append("old", "a").await;
     let rejected = stage.start_with("old", "limited", &json!({"attempt_timeout_ms": 60_000}));
     let rejected = rejected.await.unwrap();

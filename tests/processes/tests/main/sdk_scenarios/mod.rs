@@ -5,8 +5,10 @@
 mod appends;
 mod batches;
 mod consumers;
+mod expiry;
 mod gateway;
 mod handlers;
+mod jobs;
 mod links;
 mod loads;
 mod reads;
@@ -145,13 +147,25 @@ async fn raftctl_deliver_copes_with_links() {
 #[test_support::test]
 async fn workers_of_all_sdks_work_with_version_0_3() {
     let released = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    for built in SdkLanguage::ALL
-        .map(SdkLanguage::build)
-        .into_iter()
-        .chain([BuiltSdkTestDriver::typescript(&[])])
-    {
+    for built in BuiltSdkTestDriver::of_all_sdks() {
         handlers::run_with_release(built, &released).await;
     }
+}
+
+#[test_support::test]
+async fn all_sdks_say_what_version_0_4_lacks() {
+    let drivers = BuiltSdkTestDriver::of_all_sdks();
+    let cluster = handlers::start_release(&ReleasedBinaries::unpack(ReleasedVersion::V0_4)).await;
+    for (number, built) in drivers.into_iter().enumerate() {
+        let stage = workers::SdkConsumerWorkerFixture::new(built, &cluster);
+        jobs::run_with_release(&stage, &format!("old{number}")).await;
+        expiry::run_with_release(&stage.driver).await;
+    }
+}
+
+#[test_support::test]
+async fn all_sdks_tell_what_has_expired() {
+    Box::pin(expiry::run_scenarios(BuiltSdkTestDriver::of_all_sdks())).await;
 }
 
 /// One client lives through all scenarios but those of loads, so none may leave it unusable. Its first address is dead.

@@ -10,6 +10,7 @@ use super::{SHORT, SdkScenarioFixture, assert_has};
 
 pub(super) async fn run_scenarios(stage: &SdkScenarioFixture) {
     broken_streams(stage).await;
+    expiry_during_a_break(stage).await;
     final_failures(stage).await;
     queries(stage).await;
 }
@@ -77,6 +78,30 @@ async fn broken_streams(stage: &SdkScenarioFixture) {
         stage.cluster.state().isolated.insert(node);
         let response = stage.call(json!({"call": "read", "subjects": ["none"]})).await;
         assert_has(&response, &json!({"operations": [], "searched_through": 10}));
+    }
+}
+
+async fn expiry_during_a_break(stage: &SdkScenarioFixture) {
+    let breaks = [
+        MockStreamFault::FailAfter(1, Status::unavailable("the connection broke")),
+        MockStreamFault::FailAfter(1, error::expired(7, "the scenario says so")),
+    ];
+    for (call, at_first) in [("read", 0), ("read", 4), ("watch", 0), ("watch", 4)] {
+        begin(
+            stage,
+            "a new stream passes only over what had expired at first",
+            &breaks,
+            None,
+        );
+        stage.cluster.state().expired_through = at_first;
+        let response = stage
+            .call(json!({"call": call, "prefixes": ["odd/"], "count": 5}))
+            .await;
+        assert_has(&response, &json!({"error": reason::OUT_OF_RANGE}));
+        assert_eq!(
+            stage.cluster.state().requested_expired_through,
+            [None, Some(at_first)]
+        );
     }
 }
 

@@ -84,6 +84,9 @@ pub(super) struct MockSdkClusterState {
     /// The faults of `appends` begin at the first request with more submissions than this.
     pub(super) faults_begin_above: Option<usize>,
     pub(super) streams: FaultScript<MockStreamFault>,
+    /// The `expired_through` of all messages of streams, and that of each request for a stream.
+    pub(super) expired_through: u64,
+    pub(super) requested_expired_through: Vec<Option<u64>>,
     /// The number of calls of `Read`.
     pub(super) read_streams: usize,
     /// Every call of `ReadMany` fails in this way.
@@ -283,6 +286,13 @@ impl MockSdkNode {
         Ok(state)
     }
 
+    /// Records the `expired_through` of a request, and returns that of its response.
+    fn expired_through(&self, requested: Option<u64>) -> u64 {
+        let mut state = self.1.state();
+        state.requested_expired_through.push(requested);
+        state.expired_through
+    }
+
     /// Merges the messages of a stream, so that the faults of streams apply to loads too.
     async fn load(&self, read: &v1::ReadRequest) -> Result<v1::ReadOutcome, Status> {
         if read.subjects == [FORBIDDEN_SUBJECT] {
@@ -454,19 +464,19 @@ impl OperationLog for MockSdkNode {
                 ));
             }
         };
+        let expired_through = self.expired_through(request.expired_through);
         let messages = self.messages(
             from,
             (&request.subjects, &request.subject_prefixes),
             !request.until_current,
         )?;
-        let response = |(operation, through, searched_through): MockReadMessage| v1::WatchResponse {
+        let response = move |(operation, through, searched_through): MockReadMessage| v1::WatchResponse {
             operations: operation.into_iter().collect(),
             commit_index: through,
             resume_token: format!("after-{through}"),
             searched_through,
-            since_index: 0,
-            last_erasure: 0,
-            awaits_leader: false,
+            expired_through,
+            ..Default::default()
         };
         Ok(Response::new(
             messages.map(move |message| message.map(response)).boxed(),
@@ -476,16 +486,18 @@ impl OperationLog for MockSdkNode {
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
         self.1.state().read_streams += 1;
+        let expired_through = self.expired_through(request.expired_through);
         let messages = self.messages(
             request.from_index,
             (&request.subjects, &request.subject_prefixes),
             false,
         )?;
-        let response = |(operation, commit_index, searched_through): MockReadMessage| v1::ReadResponse {
+        let response = move |(operation, commit_index, searched_through): MockReadMessage| v1::ReadResponse {
             operations: operation.into_iter().collect(),
             commit_index,
             searched_through,
             since_index: 0,
+            expired_through,
         };
         Ok(Response::new(
             messages.map(move |message| message.map(response)).boxed(),
