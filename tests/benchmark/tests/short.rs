@@ -206,6 +206,17 @@ async fn consumers_compare_with_their_baselines() {
 }
 
 #[test_support::test]
+async fn workers_of_all_sdks_share_a_rate() {
+    // This skips the test if the tools of an SDK are missing.
+    drop(processes::drivers::BuiltSdkTestDriver::of_all_sdks());
+    expect_rows(
+        "consumers --cases max-rate-failover",
+        &["max-rate-failover | most operations in 10 s"],
+    )
+    .await;
+}
+
+#[test_support::test]
 async fn timeouts_are_compared_with_a_log_without_a_consumer() {
     let rows = [
         "2000 waiting / 2000 without a consumer | peak MiB of the leader's replicator",

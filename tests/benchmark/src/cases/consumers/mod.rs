@@ -2,6 +2,7 @@
 //! JetStream does. `consumers.go` of the load generator knows the subjects.
 
 mod kill;
+mod rate_limit;
 mod restart;
 
 use std::{ffi::OsString, path::Path, time::Duration};
@@ -9,6 +10,7 @@ use std::{ffi::OsString, path::Path, time::Duration};
 use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
 
+use self::rate_limit::RateLimitFault;
 use crate::{
     cluster::{BenchCluster, ExtraServerFlags, REPLICATOR},
     flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, value_name},
@@ -91,6 +93,10 @@ pub(crate) enum ConsumerBenchCase {
     Delay,
     /// The operations that a worker of the Rust SDK gets twice if the leader is killed
     Kill,
+    /// The operations in any 10 s with a limit of 100/s, for 20 workers of all SDKs; needs the tools of their tests
+    MaxRate,
+    /// The same if the leader is killed
+    MaxRateFailover,
     /// Repeats, overlaps and the longest pause while all members and two workers of the Rust SDK restart in turn, with handlers of 5 ms
     #[value(name = "restart-5ms")]
     RestartQuick,
@@ -200,6 +206,22 @@ impl Benchmark for ConsumerBenchArgs {
             ConsumerBenchCase::Idle => "raftlog-beside-idle",
             ConsumerBenchCase::Dead => "raftlog-beside-dead",
             ConsumerBenchCase::Delay => "raftlog-delay",
+            ConsumerBenchCase::MaxRate => {
+                return Box::pin(rate_limit::measure(
+                    cluster,
+                    RateLimitFault::Nothing,
+                    self.sizes.payload,
+                ))
+                .await;
+            }
+            ConsumerBenchCase::MaxRateFailover => {
+                return Box::pin(rate_limit::measure(
+                    cluster,
+                    RateLimitFault::LeaderKilled,
+                    self.sizes.payload,
+                ))
+                .await;
+            }
             ConsumerBenchCase::Kill => {
                 return kill::measure(cluster, self.operations, self.sizes.payload).await;
             }
