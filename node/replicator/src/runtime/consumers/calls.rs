@@ -207,13 +207,17 @@ impl ConsumerRuntime {
     }
 }
 
-/// The index and the age of the oldest operation that is pending or scheduled. Retention counts the age from the operation's own time.
+/// The index and the age of the oldest operation that is pending, scheduled or postponed. Retention counts the age from the operation's own time.
 fn oldest_needed(consumer: &v1::Consumer, now: UnixMicros) -> Option<(OperationIndex, Duration)> {
     let status = consumer.status.as_ref()?;
     let delay = Duration::from_millis(consumer.settings.as_ref()?.delay_milliseconds());
     let pending = (status.oldest_pending_index, status.oldest_pending_time_micros);
     let scheduled = (status.next_scheduled_index, status.next_due_time_micros);
-    let (index, due_time) = [pending, scheduled]
+    let postponed = match status.oldest_postponed_time_micros {
+        0 => (status.oldest_postponed_index, 0),
+        time => (status.oldest_postponed_index, (UnixMicros(time) + delay).0),
+    };
+    let (index, due_time) = [pending, scheduled, postponed]
         .into_iter()
         .filter(|(index, _)| *index > 0)
         .min()?;

@@ -11,11 +11,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{Atomic, Gauge};
 use prometheus_client::registry::Registry;
 use raftlog_consumers::Request;
-use raftlog_proto::v1::{Consumer, ConsumerStall, ConsumerStatus};
+use raftlog_proto::v1::{Consumer, ConsumerLimit, ConsumerStall, ConsumerStatus, LeaseAction};
 use raftlog_time::UnixMicros;
 
-/// The labels of actions, indexed by the number of their `LeaseAction`.
-const ACTIONS: [&str; 5] = ["ack", "nack", "park", "release", "extend"];
+/// The labels of actions, indexed by the number of their `LeaseAction`, and then that of postponements.
+const ACTIONS: [&str; 6] = ["ack", "nack", "park", "release", "extend", "postpone"];
 
 /// Names and values of labels.
 type MetricLabelPairs<const N: usize> = [(&'static str, String); N];
@@ -46,8 +46,14 @@ raftlog_metrics::declare! {
         position: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_position",
         /// On the leader, by consumer: operations that are due and not done; absent until they are counted
         pending: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_pending_operations",
-        /// On the leader, by consumer: pending operations that are not in parked queues, for autoscalers; 0 while it is paused, and absent until they are counted
+        /// On the leader, by consumer: pending operations that are not in parked queues; 0 while it is paused, and absent until they are counted
         pending_unparked: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_pending_unparked",
+        /// On the leader, by consumer, for autoscalers: pending operations outside parked and postponed queues, and at most as many as its limits let run at a time; 0 while it is paused, and absent until they are counted
+        pending_runnable: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_pending_runnable",
+        /// On the leader, by consumer: waiting queues that a worker has postponed
+        postponed_queues: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_postponed_queues",
+        /// On the leader, by consumer: 1 while a limit holds operations back, by limit `max_leases` or `max_rate`
+        limited: Family<MetricLabelPairs<2>, Gauge> = "raftlog_consumer_limited",
         /// On the leader, by consumer: operations that wait for its delay; absent until they are counted
         scheduled: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_scheduled",
         /// On the leader, by consumer: 1 while it is paused
@@ -87,7 +93,11 @@ impl AckActionCounts {
         let mut counts = [0; ACTIONS.len()];
         if let Request::Acknowledge(request) = request {
             for ack in &request.acks {
-                if let Some(count) = counts.get_mut(ack.action() as usize) {
+                let count = match ack.action() {
+                    LeaseAction::Nack if ack.postpone_milliseconds.is_some() => counts.last_mut(),
+                    action => counts.get_mut(action as usize),
+                };
+                if let Some(count) = count {
                     *count += 1;
                 }
             }
@@ -137,6 +147,8 @@ impl PerConsumerMetrics {
             (&self.position, status.map(|it| it.position)),
             (&self.pending, status.and_then(|it| it.pending)),
             (&self.pending_unparked, status.and_then(|it| it.pending_unparked)),
+            (&self.pending_runnable, status.and_then(|it| it.pending_runnable)),
+            (&self.postponed_queues, status.map(|it| it.postponed.into())),
             (&self.scheduled, status.and_then(|it| it.scheduled)),
             (&self.paused, status.map(|it| it.paused.into())),
             (&self.failing_queues, status.map(|it| it.failing.into())),
@@ -166,6 +178,14 @@ impl PerConsumerMetrics {
         ] {
             let is_stalled = status.map(|it| i64::from(it.stalled() == stall));
             set(&self.stalled, &with("reason", reason), is_stalled);
+        }
+        for limit in [ConsumerLimit::MaxLeases, ConsumerLimit::MaxRate] {
+            let is_limited = status.map(|it| i64::from(it.limited_by() == limit));
+            set(
+                &self.limited,
+                &with("limit", limit.setting().unwrap_or_default()),
+                is_limited,
+            );
         }
         let meets_damage = status.map(|it| i64::from(it.chunk_damaged));
         set(&self.stalled, &with("reason", "CHUNK_DAMAGED"), meets_damage);

@@ -79,20 +79,24 @@ pub(crate) async fn handle_request(
         };
         let call = parse(name, &query, body)?;
         let call = requests::with_worker(call, &request.headers)?;
-        Ok::<_, HttpProblem>(shared.backend.consumers(client, call, timeout).await?)
+        let postponements = requests::postponements(&call);
+        Ok::<_, HttpProblem>((
+            shared.backend.consumers(client, call, timeout).await?,
+            postponements,
+        ))
     };
     let response = pass
         .while_valid(calling)
         .await
         .unwrap_or_else(|status| Err(status.into()));
     let is_change = route.method != Method::GET && !is_pull;
-    let (response, _share) =
+    let ((response, _share), postponements) =
         response.map_err(|problem| if is_change { problem.of_change() } else { problem })?;
     Ok(read::buffered_response(
         &shared.consumers_budgets,
         pass.fairness_key(&request),
         response.encoded_len(),
-        || responses::response(&response),
+        || responses::response(&response, postponements),
     )
     .await)
 }

@@ -7,7 +7,7 @@ use raftlog_proto::v1::consumer_call::Request as Call;
 use serde::Deserialize;
 
 use crate::model::consumer_requests::{
-    AckRequestBody, DropRequestBody, LEASE_ACTIONS, ORDERS, PullRequestBody, RedeliverRequestBody,
+    AckRequestBody, DropRequestBody, LEASE_ACTIONS, ORDERS, POSTPONE, PullRequestBody, RedeliverRequestBody,
     ResetRequestBody, RetryRequestBody,
 };
 use crate::model::consumer_values::ConsumerStartJson;
@@ -20,6 +20,8 @@ use crate::strict::{self, BoundedJsonArray, StrictJsonObject};
 /// Maximum size of the response to a pull, so that it has at most 4 MiB in JSON. There a byte takes up to six, and 64 bytes are left as a
 /// margin.
 const PULLED_BYTES_MAX: u32 = (4 << 20) / 6 - 64;
+/// The longest delay of a nack.
+const NACK_DELAY_MAX_MILLISECONDS: u64 = 3_600_000;
 
 type ParsedConsumerCall = Result<Call, HttpProblem>;
 
@@ -45,6 +47,8 @@ pub(super) fn declare(name: String, query: &UrlQueryParameters<'_>, body: Bytes)
         backoff_min_milliseconds: given.backoff_min.map(|it| it.0),
         backoff_max_milliseconds: given.backoff_max.map(|it| it.0),
         max_attempts: given.max_attempts,
+        max_leases: given.max_leases.map(|it| it.0),
+        max_rate: given.max_rate.map(|it| it.0.to_string()),
         owner: given.owner,
         attempt_timeout_milliseconds: given.attempt_timeout.map(|it| it.0),
         delay_milliseconds: given.delay.map(|it| it.0),
@@ -124,16 +128,41 @@ pub(super) fn acknowledge(name: String, _: &UrlQueryParameters<'_>, body: Bytes)
             None => v1::LeaseAction::Ack,
             Some(name) => choice("action", &LEASE_ACTIONS, name)?,
         };
+        let delay = ack.delay.map(|it| it.0);
+        let postponement = match (ack.action.as_deref(), delay) {
+            (Some(POSTPONE), None) => {
+                return Err(HttpProblem::invalid(
+                    r#"postpone needs a delay of up to 24h, such as "delay": "90s""#,
+                ));
+            }
+            (Some(POSTPONE), delay) => delay,
+            _ => None,
+        };
         Ok(v1::Acknowledgement {
             token: ack.token,
             action: action.into(),
             done_through: ack.done_through.unwrap_or_default(),
-            delay_milliseconds: ack.delay.map(|it| it.0),
+            delay_milliseconds: postponement
+                .map(|wait| wait.min(NACK_DELAY_MAX_MILLISECONDS))
+                .or(delay),
+            postpone_milliseconds: postponement,
             error: ack.error.unwrap_or_default(),
         })
     });
     let acks = acks.collect::<Result<_, HttpProblem>>()?;
     Ok(Call::Acknowledge(v1::AcknowledgeRequest { name, acks }))
+}
+
+/// The number of postponements in a call.
+pub(super) fn postponements(call: &Call) -> usize {
+    let Call::Acknowledge(request) = call else {
+        return 0;
+    };
+    request
+        .acks
+        .iter()
+        .filter(|ack| ack.postpone_milliseconds.is_some())
+        .count()
 }
 
 pub(super) fn queues(name: String, query: &UrlQueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {

@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::{self, consumer_answer::Response as ConsumerResponse};
 
 use crate::json::{self, TimestampJson};
@@ -17,7 +18,8 @@ use crate::model::endpoints;
 use crate::model::operations::LoggedOperationJson;
 use crate::model::route::TypedApiRoute;
 
-pub(super) fn response(response: &ConsumerResponse) -> Response {
+/// `postponements` is their number in the request.
+pub(super) fn response(response: &ConsumerResponse, postponements: usize) -> Response {
     let ok = StatusCode::OK;
     let count = |queues| AffectedQueueCountJson { queues };
     match response {
@@ -31,7 +33,14 @@ pub(super) fn response(response: &ConsumerResponse) -> Response {
         ConsumerResponse::Resume(it) => consumer(&endpoints::RESUME_CONSUMER, ok, it.consumer.as_ref()),
         ConsumerResponse::Delete(_) => StatusCode::NO_CONTENT.into_response(),
         ConsumerResponse::Acknowledge(it) => {
-            endpoints::ACKNOWLEDGE_LEASES.response(ok, &LostLeaseTokensJson { lost: &it.lost })
+            let postponed = (postponements > 0 && !it.postponed).then_some(false);
+            endpoints::ACKNOWLEDGE_LEASES.response(
+                ok,
+                &LostLeaseTokensJson {
+                    lost: &it.lost,
+                    postponed,
+                },
+            )
         }
         ConsumerResponse::Retry(it) => endpoints::RETRY_QUEUES.response(ok, &count(it.queues)),
         ConsumerResponse::Drop(it) => endpoints::DROP_OPERATIONS.response(ok, &count(it.queues)),
@@ -76,6 +85,7 @@ impl<'a> ConsumerLeaseJson<'a> {
             token: &lease.token,
             subject: &lease.subject,
             attempt: lease.attempt,
+            postponements: lease.postponements,
             lease_timeout,
             operations: lease.operations.iter().map(LoggedOperationJson::leased).collect(),
         }
@@ -122,16 +132,27 @@ impl<'a> ConsumerJson<'a> {
             max_attempts: settings.max_attempts(),
             attempt_timeout: unless_zero(settings.attempt_timeout_milliseconds()).map(DurationJson),
             delay: unless_zero(settings.delay_milliseconds()).map(DurationJson),
+            max_leases: settings.max_leases.filter(|slots| *slots > 0),
+            max_rate: settings
+                .max_rate
+                .as_deref()
+                .filter(|rate| *rate != OperationRate::UNLIMITED),
             owner: settings.owner(),
             position: status.position,
             pending: status.pending,
             pending_unparked: status.pending_unparked,
+            pending_runnable: status.pending_runnable,
+            limited_by: status.limited_by().setting(),
             oldest_pending_index: unless_zero(status.oldest_pending_index),
             oldest_pending_time: TimestampJson(status.oldest_pending_time_micros),
             ready: status.ready,
             leased: status.leased,
             waiting: status.waiting,
             parked: status.parked,
+            postponed: status.postponed,
+            oldest_postponed: causes
+                .and_then(|it| it.oldest_postponed.as_ref())
+                .map(ConsumerQueueJson::of),
             waiting_pulls: status.waiting_pulls,
             last_pull_time: TimestampJson(status.last_pull_time_micros),
             stalled,
@@ -176,6 +197,9 @@ impl<'a> ConsumerQueueJson<'a> {
             leased_since: TimestampJson(queue.leased_since_micros),
             waits_for: unless_empty(&queue.waits_for),
             suspect: queue.suspect,
+            postponed: queue.postponed,
+            postponements: queue.postponements,
+            next_attempt_time: TimestampJson(queue.next_attempt_time_micros),
             out_of_range: queue.out_of_range,
         }
     }
@@ -202,6 +226,9 @@ impl<'a> ConsumerSubjectProgressJson<'a> {
             error: &progress.error,
             worker: unless_empty(&progress.worker),
             due_time: TimestampJson(progress.due_time_micros),
+            postponed: progress.postponed,
+            postponements: progress.postponements,
+            next_attempt_time: TimestampJson(progress.next_attempt_time_micros),
             out_of_range: progress.out_of_range,
         }
     }

@@ -5,7 +5,7 @@ use raftlog_proto::v1;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::consumer_values::{ConsumerStartJson, DurationJson};
+use super::consumer_values::{ConsumerStartJson, DurationJson, LeaseLimitJson, RateLimitJson};
 use super::filter::FilterList;
 #[cfg(test)]
 use crate::openapi::schemas;
@@ -20,12 +20,15 @@ pub(crate) const ORDERS: ApiEnumValues<v1::ConsumerOrder> = ApiEnumValues(&[
     ("subject", v1::ConsumerOrder::Subject),
     ("log", v1::ConsumerOrder::Log),
 ]);
+/// The action that gRPC expresses as a nack with a further field.
+pub(crate) const POSTPONE: &str = "postpone";
 pub(crate) const LEASE_ACTIONS: ApiEnumValues<v1::LeaseAction> = ApiEnumValues(&[
     ("ack", v1::LeaseAction::Ack),
     ("nack", v1::LeaseAction::Nack),
     ("park", v1::LeaseAction::Park),
     ("release", v1::LeaseAction::Release),
     ("extend", v1::LeaseAction::Extend),
+    (POSTPONE, v1::LeaseAction::Nack),
 ]);
 
 /// The settings of a consumer. start is required to create a consumer. subjects and prefixes together are the filter, with up to 64 in all.
@@ -60,6 +63,15 @@ pub(crate) struct DeclareConsumerBody {
     /// No operation is leased before its time plus this. Up to 400d, from feature level 5 on; 0s by default. A shorter delay needs update.
     /// Do not pull unless the response has at least this delay.
     pub(crate) delay: Option<DurationJson>,
+    /// The most leases that run at a time, for all workers together. From feature level 6 on. 0, the default: no limit.
+    #[cfg_attr(test, schemars(with = "Option<u32>", range(max = u32::MAX)))]
+    pub(crate) max_leases: Option<LeaseLimitJson>,
+    /// The most operations that all workers together get, such as 100/s, 30/m or 1000/h. From feature level 6 on. 0/s, the default: no limit.
+    #[cfg_attr(
+        test,
+        schemars(with = "Option<String>", pattern("^(0|[1-9][0-9]{0,8})/[smh]$"))
+    )]
+    pub(crate) max_rate: Option<RateLimitJson>,
     /// By default the submitter that creates the consumer. Only admin may name another.
     pub(crate) owner: Option<String>,
     /// As the parameter.
@@ -104,9 +116,9 @@ pub(crate) struct AckJson {
     pub(crate) action: Option<String>,
     /// The operations of the lease up to this index are done. The action ack ignores it, and acknowledges the whole lease.
     pub(crate) done_through: Option<u64>,
-    /// With nack: the wait instead of the backoff, at most 1h.
+    /// With nack: the wait instead of the backoff, at most 1h. Required with postpone, which counts no attempt: at most 24h.
     pub(crate) delay: Option<DurationJson>,
-    /// With nack or park: why, for people. With release or extend: what blocks the worker. The first 1,024 bytes are kept.
+    /// With nack, park or postpone: why, for people. With release or extend: what blocks the worker. The first 1,024 bytes are kept.
     pub(crate) error: Option<String>,
 }
 

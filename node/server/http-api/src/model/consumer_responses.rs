@@ -33,14 +33,26 @@ pub struct ConsumerJson<'a> {
     /// null without a delay.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) delay: Option<DurationJson>,
+    /// null without a limit.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) max_leases: Option<u32>,
+    /// null without a limit.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) max_rate: Option<&'a str>,
     pub(crate) owner: &'a str,
     /// Operations up to this index are done, except those in open queues.
     pub(crate) position: u64,
     /// The number of operations that are due and not done; null until they are counted.
     pub(crate) pending: Option<u64>,
-    /// As pending, without the operations of parked queues. It is the figure for autoscalers.
+    /// As pending, without the operations of parked queues.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) pending_unparked: Option<u64>,
+    /// The figure for autoscalers: as `pending_unparked`, without postponed queues, and at most what the limits let run at a time.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) pending_runnable: Option<u64>,
+    /// The limit that holds operations back: null, `max_leases` or `max_rate`. Expect further values.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) limited_by: Option<&'a str>,
     #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) oldest_pending_index: Option<u64>,
     /// When it became due; null without a pending operation, or if its time is unknown.
@@ -50,6 +62,12 @@ pub struct ConsumerJson<'a> {
     pub(crate) leased: u32,
     pub(crate) waiting: u32,
     pub(crate) parked: u32,
+    /// The number of waiting queues that are postponed.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) postponed: u32,
+    /// The postponed queue with the lowest index.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) oldest_postponed: Option<ConsumerQueueJson<'a>>,
     pub(crate) waiting_pulls: u32,
     /// null if nobody has pulled from this leader.
     #[cfg_attr(test, schemars(schema_with = "TimestampJson::json_schema"))]
@@ -122,6 +140,16 @@ pub struct ConsumerQueueJson<'a> {
     /// Its leases have expired at least twice in a row, so its operation may kill workers.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) suspect: bool,
+    /// The queue waits because a worker has postponed it.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) postponed: bool,
+    /// The number of postponements since the queue last made progress or was retried.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) postponements: u32,
+    /// Of a waiting queue: when its wait ends.
+    #[cfg_attr(test, schemars(schema_with = "TimestampJson::json_schema"))]
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) next_attempt_time: TimestampJson,
     /// true if no member has its next operation; otherwise absent.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) out_of_range: bool,
@@ -143,6 +171,16 @@ pub struct ConsumerSubjectProgressJson<'a> {
     /// When a scheduled operation is due.
     #[cfg_attr(test, schemars(schema_with = "TimestampJson::json_schema"))]
     pub(crate) due_time: TimestampJson,
+    /// The queue waits because a worker has postponed it.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) postponed: bool,
+    /// The number of postponements since the queue last made progress or was retried.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) postponements: u32,
+    /// Of a waiting queue: when its wait ends.
+    #[cfg_attr(test, schemars(schema_with = "TimestampJson::json_schema"))]
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) next_attempt_time: TimestampJson,
     /// No member keeps the operations from the index on.
     pub(crate) out_of_range: bool,
 }
@@ -156,6 +194,9 @@ pub(crate) struct ConsumerLeaseJson<'a> {
     pub(crate) subject: &'a str,
     #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) attempt: u32,
+    /// The number of postponements since the queue last made progress or was retried.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) postponements: u32,
     /// The lease expires after this time, unless it is extended.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) lease_timeout: DurationJson,
@@ -192,6 +233,9 @@ pub(crate) struct ConsumerQueueListJson<'a> {
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "LostTokens"))]
 pub(crate) struct LostLeaseTokensJson<'a> {
     pub(crate) lost: &'a [String],
+    /// false if the postponements of the request have counted as failed attempts, as below feature level 6; otherwise absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) postponed: Option<bool>,
 }
 
 /// The effect of a command.

@@ -1,7 +1,8 @@
-//! Durations and start positions, which look the same in requests and in responses.
+//! Durations, limits and start positions, which look the same in requests and in responses.
 
 use std::fmt;
 
+use raftlog_proto::rate::{OperationRate, RateFormatError};
 use raftlog_proto::v1::{ConsumerStart, consumer_start::At};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Unexpected, Visitor};
@@ -47,6 +48,30 @@ impl<'de> Deserialize<'de> for DurationJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::parse(&String::deserialize(deserializer)?)
             .ok_or_else(|| Error::custom(format!("expected {DURATION}")))
+    }
+}
+
+/// A `max_leases`, whose error names the accepted values.
+pub(crate) struct LeaseLimitJson(pub(crate) u32);
+
+impl<'de> Deserialize<'de> for LeaseLimitJson {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let expected = "max_leases is a whole number up to 4294967295, such as 10, or 0 for no limit";
+        u32::deserialize(deserializer)
+            .map(Self)
+            .map_err(|_| Error::custom(expected))
+    }
+}
+
+/// A `max_rate`, whose error names the accepted forms.
+pub(crate) struct RateLimitJson(pub(crate) OperationRate);
+
+impl<'de> Deserialize<'de> for RateLimitJson {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer).map_err(|_| RateFormatError::Unit);
+        let rate = text.and_then(|text| text.parse());
+        rate.map(Self)
+            .map_err(|error| Error::custom(format!("max_rate: {error}")))
     }
 }
 

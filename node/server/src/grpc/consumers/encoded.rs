@@ -87,6 +87,7 @@ mod tests {
     fn response_is_cut_out_of_a_whole_answer() {
         let long = v1::AcknowledgeResponse {
             lost: vec!["token".to_owned(); 100],
+            postponed: false,
         };
         for response in [v1::AcknowledgeResponse::default(), long] {
             let expected = response.encode_to_vec();

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use raftlog_net::streams::StreamLimitError;
 use raftlog_proto::{error, reason};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::NodeNumber;
 use tonic::{Code, Status};
@@ -92,8 +93,9 @@ pub(super) fn feature_unavailable(why: impl Display) -> Status {
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
-pub(super) fn below_level_5(feature: &str, why: &str) -> Status {
-    let message = format!("{feature} needs feature level 5, which the cluster does not have yet: {why}");
+pub(super) fn below_level(feature: &str, level: FeatureLevel, why: &str) -> Status {
+    let message =
+        format!("{feature} needs feature level {level}, which the cluster does not have yet: {why}");
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 

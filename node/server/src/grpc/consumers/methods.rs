@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::ConsumerFilter;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
+use raftlog_raft::feature::FeatureLevel;
 use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
@@ -133,12 +135,19 @@ pub(super) fn is_unknown_to_old_leader(request: &Request) -> bool {
     )
 }
 
-/// The name of a feature in the request that must not reach version 0.3.0, which would go on delivering.
-pub(super) fn gated_feature(request: &Request) -> Option<&'static str> {
+/// The name and the level of a feature in the request that must not reach an older version, which would go on delivering.
+pub(super) fn gated_feature(request: &Request) -> Option<(&'static str, FeatureLevel)> {
+    let delay = ("delay", FeatureLevel::STORED_LEASES);
     match request {
-        Request::Declare(request) if request.settings.as_ref()?.delay_milliseconds() > 0 => Some("delay"),
-        Request::Pull(request) if request.delay_milliseconds() > 0 => Some("delay"),
-        Request::Pause(_) => Some("pause"),
+        Request::Declare(request) => {
+            let settings = request.settings.as_ref()?;
+            let leases = (settings.max_leases() > 0).then_some("max_leases");
+            let limit = leases.or(OperationRate::limit_of(settings.max_rate()).map(|_| "max_rate"));
+            let limit = limit.map(|limit| (limit, FeatureLevel::EXPIRY));
+            limit.or((settings.delay_milliseconds() > 0).then_some(delay))
+        }
+        Request::Pull(request) if request.delay_milliseconds() > 0 => Some(delay),
+        Request::Pause(_) => Some(("pause", FeatureLevel::STORED_LEASES)),
         _ => None,
     }
 }

@@ -256,12 +256,10 @@ impl ConsumerRouter {
         route: &LocalOrLeaderRoute,
         origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
-        if let Some(feature) = methods::gated_feature(&request)
-            && let Some(why) = self
-                .missing_level(FeatureLevel::STORED_LEASES, &request, route)
-                .await?
+        if let Some((feature, level)) = methods::gated_feature(&request)
+            && let Some(why) = self.missing_level(level, &request, route).await?
         {
-            return Err(errors::below_level_5(feature, &why));
+            return Err(errors::below_level(feature, level, &why));
         }
         match route {
             LocalOrLeaderRoute::ThisNode => self.serve_as_leader(request, origin).await,
