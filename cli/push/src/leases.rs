@@ -43,6 +43,8 @@ struct PushEndpointPool<E> {
 pub(crate) enum FailedAttemptAction {
     /// Retry after this delay, or else after the backoff.
     Retry(Option<Duration>),
+    /// Retry after this delay, and count no attempt.
+    Postpone(Duration),
     Park,
     Release,
 }
@@ -72,6 +74,7 @@ impl FailedAttemptAction {
         match self {
             Self::Retry(None) => Outcome::nack(why),
             Self::Retry(Some(wait)) => Outcome::nack(why).delay(wait),
+            Self::Postpone(wait) => Outcome::postpone_because(wait, why),
             Self::Park => Outcome::park(why),
             Self::Release => Outcome::release_because(why),
         }
@@ -176,6 +179,12 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
             };
             FailedAttemptAction::after(failed.kind, operations, blame, probing.backoff_after(attempt))
         });
+        let next = match next {
+            FailedAttemptAction::Retry(Some(wait)) if failed.is_rate_limit() => {
+                FailedAttemptAction::Postpone(wait)
+            }
+            other => other,
+        };
         self.monitor.attempt_failed(turn.index, failed, next);
         next.outcome(&failed.why)
     }

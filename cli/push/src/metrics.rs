@@ -23,8 +23,10 @@ raftlog_metrics::declare! {
         down: Gauge = "raftlog_deliver_endpoint_down",
         /// By consumer, for all its workers: operations that are not done; absent while that is not known
         pending: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_pending_operations",
-        /// By consumer, for all its workers: operations that are not done and not in parked queues, for autoscalers; absent while that is not known
+        /// By consumer, for all its workers: operations that are not done and not in parked queues; absent while that is not known
         pending_unparked: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_pending_unparked",
+        /// By consumer, for autoscalers: operations outside parked and postponed queues, and at most as many as its limits let run at a time; absent while that is not known
+        pending_runnable: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_pending_runnable",
         /// By consumer, for all its workers: the age of the oldest operation that is not done; 0 if there is none, and absent while that is not known
         oldest_age: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_oldest_pending_age_seconds",
         /// By consumer, for all its workers: open queues, by state `leased`, `waiting` or `parked`; absent while that is not known
@@ -44,6 +46,8 @@ impl PushWorkerMetrics {
         set(&self.pending, &[consumer()], pending);
         let unparked = figures.and_then(|figures| figures.pending_unparked);
         set(&self.pending_unparked, &[consumer()], unparked);
+        let runnable = figures.and_then(|figures| figures.pending_runnable);
+        set(&self.pending_runnable, &[consumer()], runnable);
         set(
             &self.oldest_age,
             &[consumer()],

@@ -119,12 +119,16 @@ impl PushWorkerMonitor {
             position: own.position,
             pending: own.pending,
             pending_unparked: own.pending_unparked,
+            // A leader that lacks this figure has neither postponements nor limits.
+            pending_runnable: own.pending_runnable.or(own.pending_unparked),
+            limited_by: own.limited_by().setting().map(str::to_owned),
             oldest_pending_time: Some(own.oldest_pending_time_micros)
                 .filter(|time| *time > 0)
                 .and_then(rfc3339),
             oldest_pending_seconds: observed.age_milliseconds().map(|age| age / 1_000),
             leased: own.leased,
             waiting: own.waiting,
+            postponed: own.postponed,
             failing: own.failing,
             parked: own.parked,
             stalled: observed.stall().map(str::to_owned),

@@ -55,6 +55,7 @@ pub struct DeliveryFailure {
     summary: Option<String>,
     is_about_endpoint: bool,
     is_interrupted: bool,
+    is_rate_limit: bool,
 }
 
 /// Whether another attempt can succeed.
@@ -103,6 +104,7 @@ impl DeliveryFailure {
             summary: None,
             is_about_endpoint: !kind.has_response(),
             is_interrupted: false,
+            is_rate_limit: false,
         }
     }
 
@@ -158,6 +160,18 @@ impl DeliveryFailure {
     /// Whether the cause is the endpoint or command and not the operation, so that other operations would probably fail too.
     pub fn is_about_endpoint(&self) -> bool {
         self.is_about_endpoint
+    }
+
+    /// Marks the failure as the status 429.
+    #[must_use]
+    pub(crate) fn rate_limit(mut self) -> Self {
+        self.is_rate_limit = true;
+        self
+    }
+
+    /// Whether the endpoint has responded that it gets too many requests.
+    pub fn is_rate_limit(&self) -> bool {
+        self.is_rate_limit
     }
 
     /// Marks the failure as the effect of a signal: see [`DeliveryFailure::is_interrupted`].

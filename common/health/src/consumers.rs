@@ -1,7 +1,7 @@
 //! The consumers of a cluster as a caller has observed them, and the health of each. Only the leader knows them, and it lists them only for
 //! authorized callers, so they are not part of [`ClusterHealth`].
 
-use raftlog_proto::v1::{Consumer, ConsumerStall, ConsumerStatus, Queue};
+use raftlog_proto::v1::{Consumer, ConsumerLimit, ConsumerStall, ConsumerStatus, Queue};
 
 use crate::{cluster_health::ClusterHealth, member, words};
 
@@ -70,10 +70,10 @@ impl ObservedConsumer {
         self.consumer.status.unwrap_or_default()
     }
 
-    /// Whether an operation is known to be pending.
+    /// Whether an operation is known to be pending, and not postponed.
     pub(crate) fn has_pending(&self) -> bool {
         let status = self.status();
-        status.oldest_pending_index > 0 || status.pending.is_some_and(|pending| pending > 0)
+        status.oldest_pending_index > 0 || (status.postponed == 0 && status.pending > Some(0))
     }
 
     /// The age of the oldest pending operation; `None` if there is none, or its time is not known.
@@ -128,14 +128,40 @@ impl ObservedConsumer {
             None if status.next_scheduled_index > 0 => "scheduled operations not counted yet".to_owned(),
             _ => return None,
         };
-        if status.next_due_time_micros > 0 {
-            let left = status.next_due_time_micros.saturating_sub(self.time_micros);
-            text += &format!(
-                ", the next due in {}",
-                words::time(left / words::MICROS_PER_MILLI)
-            );
+        if let Some(left) = self.time_until(status.next_due_time_micros) {
+            text += &format!(", the next due in {left}");
         }
         Some(text)
+    }
+
+    /// The limit that holds operations back, such as `max_rate 100/s`.
+    pub fn reached_limit(&self) -> Option<String> {
+        let settings = self.consumer.settings.as_ref()?;
+        match self.status().limited_by() {
+            ConsumerLimit::Unspecified => None,
+            ConsumerLimit::MaxLeases => Some(format!("max_leases {}", settings.max_leases())),
+            ConsumerLimit::MaxRate => Some(format!("max_rate {}", settings.max_rate())),
+        }
+    }
+
+    /// The next step for a consumer that its limit holds back.
+    pub fn limit_remedy(&self) -> Option<String> {
+        let name = &self.consumer.name;
+        let flag = match self.status().limited_by() {
+            ConsumerLimit::Unspecified => return None,
+            ConsumerLimit::MaxLeases => "--max-leases",
+            ConsumerLimit::MaxRate => "--max-rate",
+        };
+        Some(format!(
+            "wait, or, if its service can take the load, raise {} with the flag {flag} of `raftctl consumer add {name}`",
+            self.reached_limit()?
+        ))
+    }
+
+    /// The time until a moment, such as `5 minutes`. It is `None` for the time 0, which stands for no time.
+    pub fn time_until(&self, time_micros: u64) -> Option<String> {
+        let left = time_micros.saturating_sub(self.time_micros);
+        (time_micros > 0).then(|| words::time(left / words::MICROS_PER_MILLI))
     }
 
     /// The status of the consumer in one line, without any text of users.
@@ -151,7 +177,8 @@ impl ObservedConsumer {
         }
         let queues = [
             (status.leased, "leased"),
-            (status.waiting, "waiting"),
+            (status.waiting.saturating_sub(status.postponed), "waiting"),
+            (status.postponed, "postponed"),
             (status.failing, "failing"),
             (status.parked, "parked"),
         ];
@@ -163,6 +190,7 @@ impl ObservedConsumer {
             .into_iter()
             .flatten()
             .chain(queues)
+            .chain(self.reached_limit().map(|limit| format!("limited by {limit}")))
             .chain(self.stall().map(|reason| format!("stalled with {reason}")))
             .chain([format!("last pull {}", self.last_pull())]);
         parts.collect::<Vec<_>>().join("; ")

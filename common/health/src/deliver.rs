@@ -73,14 +73,20 @@ pub struct DeliverConsumerStats {
     pub pending: Option<u64>,
     /// The same without the operations of parked queues; also `None` if the leader is too old to count them.
     pub pending_unparked: Option<u64>,
+    /// The figure for autoscalers, which allows for postponements and limits.
+    pub pending_runnable: Option<u64>,
+    /// `max_leases` or `max_rate`, while that limit holds operations back.
+    pub limited_by: Option<String>,
     /// The time of the oldest pending operation in RFC 3339; `None` if there is none, or its time is not known.
     pub oldest_pending_time: Option<String>,
     /// The age of the oldest pending operation.
     pub oldest_pending_seconds: Option<u64>,
     /// Queues that are leased to a worker.
     pub leased: u32,
-    /// Queues that wait after a failed attempt.
+    /// Queues that wait after a failed attempt or a postponement.
     pub waiting: u32,
+    /// The waiting queues that are postponed.
+    pub postponed: u32,
     /// Queues that have failed or are blocked, and are not parked, whether they wait or not.
     pub failing: u32,
     /// Queues that wait for `retry` or `drop`.

@@ -7,6 +7,7 @@ use raftlog_proto::v1::{ConsumerFilter, Queue};
 use raftlog_time::UnixMicros;
 
 use crate::{
+    operation::attributes,
     settings::declaration::milliseconds,
     terminal::text::{count, printable},
 };
@@ -50,6 +51,20 @@ pub(crate) fn blockers(observed: &ObservedConsumer) -> Vec<String> {
 /// The lease that has run longest, such as `operation 7 of users/1 by worker a for 3 minutes`.
 pub(crate) fn longest_lease(observed: &ObservedConsumer) -> Option<String> {
     longest_leased(observed).map(|queue| lease(observed, queue))
+}
+
+/// The oldest postponed queue, such as `postponed at operation 7 of users/1; the next attempt is at TIME, in 3 minutes`.
+pub(crate) fn postponed(observed: &ObservedConsumer) -> Option<String> {
+    let queue = observed.consumer.causes.as_ref()?.oldest_postponed.as_ref()?;
+    let next = next_attempt(observed, queue.next_attempt_time_micros)?;
+    Some(format!("postponed at {}{next}", operation(queue)))
+}
+
+/// The end of a sentence about a waiting queue.
+pub(crate) fn next_attempt(observed: &ObservedConsumer, time_micros: u64) -> Option<String> {
+    let time = attributes::time(time_micros)?;
+    let left = observed.time_until(time_micros)?;
+    Some(format!("; the next attempt is at {time}, in {left}"))
 }
 
 /// A queue that has failed, such as `operation 7 of users/1 after 2 attempts: no such user`.

@@ -112,7 +112,7 @@ pub(crate) async fn with_parked(client: Client, consumer: Consumer) -> ObservedC
     observed
 }
 
-/// A line for each consumer, followed by indented lines for its parked queues.
+/// A line for each consumer, followed by indented lines for its parked and postponed queues.
 pub(crate) fn lines(consumers: &ObservedConsumerList) -> Vec<String> {
     let mut lines = Vec::new();
     for observed in consumers.checked().unwrap_or_default() {
@@ -122,6 +122,7 @@ pub(crate) fn lines(consumers: &ObservedConsumerList) -> Vec<String> {
             observed.summary()
         ));
         lines.extend(parked_lines(observed).iter().map(|line| format!("  {line}")));
+        lines.extend(consumer_causes::postponed(observed).map(|line| format!("  {line}")));
     }
     lines
 }

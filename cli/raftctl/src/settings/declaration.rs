@@ -6,6 +6,7 @@ use anyhow::{anyhow, ensure};
 use clap::{Args, ValueEnum};
 use raftlog_client::Error;
 use raftlog_proto::{
+    rate::OperationRate,
     reason,
     v1::{
         ConsumerFilter, ConsumerOrder, ConsumerSettings, ConsumerStart, DeclareConsumerRequest,
@@ -51,6 +52,13 @@ pub(crate) struct ConsumerDeclarationFlags {
     /// Deliver no operation before its time plus this delay, such as 30m or 7d; up to 400d [default: that of the consumer, at first 0s]
     #[arg(long = "delay", value_name = "DURATION", value_parser = delay_milliseconds)]
     delay_milliseconds: Option<u64>,
+    /// Leases that run at a time, for all workers together; 0 for no limit [default: that of the consumer, at first 0]
+    #[arg(long, value_name = "N", value_parser = max_leases, allow_negative_numbers = true)]
+    max_leases: Option<u32>,
+    /// Operations that all workers together get, retries included, such as 100/s, 30/m or 1000/h; 0/s for no limit [default: that of the
+    /// consumer, at first 0/s]
+    #[arg(long, value_name = "RATE", allow_hyphen_values = true)]
+    max_rate: Option<OperationRate>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -81,6 +89,8 @@ impl ConsumerDeclarationFlags {
                 start: self.start,
                 lease_timeout_milliseconds: self.lease_timeout.map(milliseconds),
                 delay_milliseconds: self.delay_milliseconds,
+                max_leases: self.max_leases,
+                max_rate: self.max_rate.map(|rate| rate.to_string()),
                 ..other
             }),
             update: self.update,
@@ -122,6 +132,28 @@ fn delay_milliseconds(text: &str) -> anyhow::Result<u64> {
     ensure!(delay <= DELAY_MAX, "must be at most 400d");
     let whole = milliseconds(delay);
     Ok(whole + u64::from(Duration::from_millis(whole) < delay))
+}
+
+/// Zero removes the limit, so no other value may be rounded to it.
+pub(crate) fn consumer_attempt_timeout(text: &str) -> anyhow::Result<Duration> {
+    if humantime::parse_duration(text).is_ok_and(|timeout| timeout.is_zero()) {
+        return Ok(Duration::ZERO);
+    }
+    let timeout = duration(text)?;
+    ensure!(
+        milliseconds(timeout) > 0,
+        "must be at least 1ms, or 0s for no limit"
+    );
+    Ok(timeout)
+}
+
+fn max_leases(text: &str) -> anyhow::Result<u32> {
+    text.parse().map_err(|_| {
+        anyhow!(
+            "must be a whole number up to {}, such as 10, or 0 for no limit",
+            u32::MAX
+        )
+    })
 }
 
 pub(crate) fn start(text: &str) -> anyhow::Result<ConsumerStart> {

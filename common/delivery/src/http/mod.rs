@@ -302,6 +302,9 @@ impl HttpDeliveryEndpoint {
         if is_down || is_about_endpoint(status.as_u16()) {
             failed = failed.about_endpoint();
         }
+        if status == StatusCode::TOO_MANY_REQUESTS {
+            failed = failed.rate_limit();
+        }
         Err(failed.quoting(&reason))
     }
 }

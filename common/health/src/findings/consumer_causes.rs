@@ -60,6 +60,10 @@ fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<HealthFinding>
     } else {
         "A failing queue is tried again, and its later operations wait meanwhile"
     };
+    let consequence = match observed.time_until(oldest.next_attempt_time_micros) {
+        Some(left) => format!("{consequence}; the next attempt is in {left}"),
+        None => consequence.to_owned(),
+    };
     let next = format!(
         "`raftctl consumer queues {name} --failing` shows the errors; correct the failure, or, if no worker need ever get the operation, \
          run `raftctl consumer drop {name} INDEX`"
@@ -67,7 +71,7 @@ fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<HealthFinding>
     Some(notice(
         HealthFindingKind::ConsumerFailing,
         cause,
-        consequence,
+        &consequence,
         next,
     ))
 }

@@ -80,6 +80,19 @@ fn stalled(observed: &ObservedConsumer) -> Option<HealthFinding> {
             "Its workers get no operations of other subjects until those queues are done, or removed with their entries of the filter",
             consumer_causes::unserved_remedy(name),
         ),
+        ConsumerStall::TooManyQueues if status.postponed > status.failing.saturating_add(status.parked) => {
+            notice(
+                HealthFindingKind::ConsumerTooManyQueues,
+                format!(
+                    "Consumer {name} cannot open another queue, next to {} that are postponed",
+                    status.postponed
+                ),
+                "Its workers get no operations of other subjects until some of those are done",
+                format!(
+                    "raise --open-queues-max of the replicators, or slow the consumer down, as in `raftctl consumer add {name} --max-rate 100/s`"
+                ),
+            )
+        }
         ConsumerStall::TooManyQueues => notice(
             HealthFindingKind::ConsumerTooManyQueues,
             format!(
@@ -116,7 +129,11 @@ fn near_retention(observed: &ObservedConsumer) -> Option<HealthFinding> {
     if !is_near {
         return None;
     }
+    let postponed = status.oldest_postponed_index;
     let (operation, advice) = match (status.oldest_pending_index, status.next_scheduled_index) {
+        (pending, _) if postponed > 0 && (pending == 0 || postponed < pending) => {
+            (format!("the postponed operation {postponed}"), "its next attempt")
+        }
         (0, index @ 1..) => (
             format!("the scheduled operation {index}"),
             "its delay, which retention has to outlast",
@@ -187,7 +204,7 @@ fn parked(observed: &ObservedConsumer) -> Option<HealthFinding> {
     })
 }
 
-/// More workers do not help a consumer that has another `cause`.
+/// More workers do not help a consumer that has another `cause`, or has reached a limit.
 fn behind(observed: &ObservedConsumer, cause: Option<&HealthFinding>) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let status = observed.status();
@@ -201,7 +218,14 @@ fn behind(observed: &ObservedConsumer, cause: Option<&HealthFinding>) -> Option<
     }
     let next = if let Some(cause) = cause {
         cause.next.clone()
-    } else if status.waiting > 0 {
+    } else if let Some(remedy) = observed.limit_remedy() {
+        remedy
+    } else if status.waiting > status.postponed && status.pending_runnable.is_some() {
+        // This leader would have named a queue that waits after a failure.
+        format!(
+            "`raftctl consumer queues {name} --state waiting` shows the queues that its workers have delayed, and their next attempts"
+        )
+    } else if status.waiting > status.postponed {
         format!(
             "`raftctl consumer queues {name} --state waiting` shows the errors; correct the failure, or, if no worker need ever get the \
              operation, run `raftctl consumer drop {name} INDEX`"

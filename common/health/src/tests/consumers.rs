@@ -1,7 +1,8 @@
 //! The rules about consumers.
 
 use raftlog_proto::v1::{
-    Consumer, ConsumerCauses, ConsumerFilter, ConsumerSettings, ConsumerStall, ConsumerStatus, Queue,
+    Consumer, ConsumerCauses, ConsumerFilter, ConsumerLimit, ConsumerSettings, ConsumerStall, ConsumerStatus,
+    Queue,
 };
 
 use super::fixture::{changed, leaderless, unreachable, with};
@@ -419,4 +420,35 @@ fn an_old_cluster_has_no_consumers_and_only_a_leader_knows_those_of_a_new_one() 
             "{note:?}"
         );
     }
+}
+
+#[test]
+fn a_consumer_at_its_limit_is_not_advised_to_add_workers() {
+    let findings = late(|it| it.set_limited_by(ConsumerLimit::MaxRate)).findings();
+    let next = &findings[0].next;
+    assert!(
+        next.contains("the flag --max-rate") && !next.contains("workers"),
+        "{next}"
+    );
+}
+
+#[test]
+fn postponed_queues_need_no_workers_but_do_need_retention() {
+    let postponed = |retention_used| {
+        mailer(|status| {
+            after_failover(status, 3_600);
+            status.oldest_pending_index = 0;
+            status.oldest_pending_time_micros = 0;
+            status.waiting = 1;
+            status.postponed = 1;
+            status.oldest_postponed_index = 7;
+            status.retention_used = retention_used;
+        })
+    };
+    assert!(postponed(0.0).findings().is_empty());
+    assert!(
+        postponed(0.9).findings()[0]
+            .cause
+            .contains("the postponed operation 7")
+    );
 }

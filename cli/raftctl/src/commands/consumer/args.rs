@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use raftlog_proto::v1::{ConsumerSettings, ConsumerStart, DeclareConsumerRequest, QueueState};
 
 use crate::settings::{
-    declaration::{ConsumerDeclarationFlags, STARTS, milliseconds, start},
+    declaration::{ConsumerDeclarationFlags, STARTS, consumer_attempt_timeout, milliseconds, start},
     flags::duration,
 };
 
@@ -35,7 +34,7 @@ pub(super) enum ConsumerCommand {
     },
     /// List the open queues of a consumer with their errors and their workers, the oldest first
     ///
-    /// A queue is open while a worker has it, while it waits after a failure, or while it is parked. Subjects that no worker has reached
+    /// A queue is open while a worker has it, while it waits for its next attempt, or while it is parked. Subjects that no worker has reached
     /// yet are not listed.
     Queues {
         /// Name of the consumer
@@ -47,7 +46,7 @@ pub(super) enum ConsumerCommand {
         #[arg(long)]
         failing: bool,
     },
-    /// Resume parked queues, and end the backoff of others
+    /// Resume parked queues, and end the backoff or postponement of others
     ///
     /// Returns when that is committed, and does not wait for the workers.
     #[command(group = ArgGroup::new("queues").required(true))]
@@ -66,7 +65,7 @@ pub(super) enum ConsumerCommand {
     },
     /// Count operations that have failed as done, so that their queues go on
     ///
-    /// Each index has to be the next operation of a queue that has failed or is parked, so a repeated command drops nothing more. The
+    /// Each index has to be the next operation of a queue that has failed, or is postponed or parked, so a repeated command drops nothing more. The
     /// operations stay in the log, and other consumers still get them. If a worker has the queue, the next operation waits for the end of
     /// its lease.
     #[command(group = ArgGroup::new("operations").required(true).multiple(true))]
@@ -144,7 +143,7 @@ pub(super) struct ConsumerAddArgs {
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
     /// Fail an attempt that has made no progress for this long, instead of extending its lease; 0s for no limit [default: 0s]
-    #[arg(long, value_name = "DURATION", value_parser = attempt_timeout)]
+    #[arg(long, value_name = "DURATION", value_parser = consumer_attempt_timeout)]
     attempt_timeout: Option<Duration>,
     /// The client that may use the consumer, as `get` shows it as a submitter; another than you needs the permission admin [default: you]
     #[arg(long, value_name = "IDENTITY")]
@@ -157,7 +156,7 @@ pub(super) enum QueueStateFilter {
     Ready,
     /// A worker has it
     Leased,
-    /// It waits for the end of its backoff, or for operations that are gone
+    /// It waits for the end of its backoff or postponement, or for operations that are gone
     Waiting,
     /// It waits for `retry` or `drop`
     Parked,
@@ -185,19 +184,6 @@ impl ConsumerAddArgs {
             ..ConsumerSettings::default()
         })
     }
-}
-
-/// Zero removes the limit, so no other value may be rounded to it.
-fn attempt_timeout(text: &str) -> anyhow::Result<Duration> {
-    if humantime::parse_duration(text).is_ok_and(|timeout| timeout.is_zero()) {
-        return Ok(Duration::ZERO);
-    }
-    let timeout = duration(text)?;
-    ensure!(
-        milliseconds(timeout) > 0,
-        "must be at least 1ms, or 0s for no limit"
-    );
-    Ok(timeout)
 }
 
 #[cfg(test)]
@@ -231,6 +217,9 @@ mod tests {
             ("retry m --force", false),
             ("add m --attempt-timeout 500us", false),
             ("add m --attempt-timeout 25h", false),
+            ("add m --max-leases 0 --max-rate 0/s", true),
+            ("add m --max-leases -1", false),
+            ("add m --max-rate 100", false),
             ("drop m", false),
             ("drop 7", false),
             ("drop m 0", false),

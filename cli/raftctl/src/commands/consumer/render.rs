@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftlog_health::{HealthFinding, ObservedConsumer, words};
+use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::{Consumer, ConsumerOrder, ConsumerSettings, Queue, QueueState};
 
 use crate::{
@@ -54,7 +55,17 @@ pub(super) fn notes(observed: &ObservedConsumer) -> Vec<String> {
         .paused
         .then(|| format!("paused until `raftctl consumer resume {name}`"));
     let delay = delay(observed).map(|delay| format!("delay {delay}"));
-    let own = [paused, delay, observed.scheduled(), unparked];
+    let limit = observed
+        .reached_limit()
+        .map(|limit| format!("limited by {limit}"));
+    let own = [
+        paused,
+        delay,
+        limit,
+        consumer_causes::postponed(observed),
+        observed.scheduled(),
+        unparked,
+    ];
     let lines = own.into_iter().flatten().chain(consumer_causes::lines(observed));
     lines.map(|line| format!("Consumer {name}: {line}")).collect()
 }
@@ -113,7 +124,7 @@ pub(super) fn queues(all: &[Queue]) -> String {
     )
 }
 
-/// The error of a queue, and in brackets its workers. Scripts rely on the columns, so the workers have none of their own.
+/// The error of a queue, and in brackets its workers and its wait. Scripts rely on the columns, so these have none of their own.
 fn last_column(queue: &Queue) -> String {
     let error = if queue.out_of_range {
         "OUT_OF_RANGE: no member has this operation".to_owned()
@@ -132,6 +143,12 @@ fn last_column(queue: &Queue) -> String {
             "waits for worker {}",
             printable(queue.waits_for.as_bytes())
         ));
+    }
+    if queue.postponed {
+        details.push("postponed".to_owned());
+    }
+    if let Some(time) = attributes::time(queue.next_attempt_time_micros) {
+        details.push(format!("next attempt at {time}"));
     }
     if queue.suspect {
         details.push("suspect".to_owned());
@@ -156,6 +173,8 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     let attempt_timeout = settings
         .attempt_timeout_milliseconds
         .filter(|timeout| *timeout > 0);
+    let leases = settings.max_leases.filter(|slots| *slots > 0);
+    let rate = OperationRate::limit_of(settings.max_rate());
     let facts = [
         ("Name", observed.consumer.name.clone()),
         ("Filter", filter(&settings)),
@@ -174,6 +193,14 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
             attempt_timeout.map_or("no limit".to_owned(), duration),
         ),
         ("Delay", delay(observed).unwrap_or_else(|| "none".to_owned())),
+        (
+            "Max leases",
+            leases.map_or("no limit".to_owned(), |slots| slots.to_string()),
+        ),
+        (
+            "Max rate",
+            rate.map_or("no limit".to_owned(), |rate| rate.to_string()),
+        ),
         ("Owner", or_dash(settings.owner())),
         ("Position", observed.status().position.to_string()),
         ("Status", observed.summary()),
@@ -182,6 +209,7 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     let details = [
         consumers::parked_lines(observed),
         consumer_causes::blockers(observed),
+        consumer_causes::postponed(observed).into_iter().collect(),
     ]
     .concat();
     let further = [

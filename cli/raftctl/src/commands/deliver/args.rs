@@ -6,7 +6,7 @@ use clap::Args;
 use raftlog_delivery::{HttpDeliveryFlags, RetryBackoffRange, attempt_timeout};
 use raftlog_proto::v1::{ConsumerSettings, DeclareConsumerRequest};
 
-use crate::settings::declaration::{ConsumerDeclarationFlags, milliseconds};
+use crate::settings::declaration::{ConsumerDeclarationFlags, consumer_attempt_timeout, milliseconds};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeliverArgs {
@@ -33,6 +33,10 @@ pub(crate) struct DeliverArgs {
     /// Timeout of an attempt [default: 30s]
     #[arg(long, env = "REPLICATOR_ATTEMPT_TIMEOUT", value_name = "DURATION", value_parser = attempt_timeout)]
     pub(super) attempt_timeout: Option<Duration>,
+    /// Have the cluster end a lease that has made no progress for this long, as `consumer add --attempt-timeout` does; 0s for no limit
+    /// [default: that of the consumer, at first 0s]
+    #[arg(long, value_name = "DURATION", value_parser = consumer_attempt_timeout)]
+    consumer_attempt_timeout: Option<Duration>,
     /// First and longest wait between the attempts of a queue, and between probes of an endpoint that is down [default: that of the
     /// consumer, at first 1s..1m]
     #[arg(long, env = "REPLICATOR_RETRY_BACKOFF", value_name = "MIN..MAX")]
@@ -62,6 +66,7 @@ impl DeliverArgs {
             backoff_min_milliseconds: self.retry_backoff.map(|backoff| milliseconds(backoff.first)),
             backoff_max_milliseconds: self.retry_backoff.map(|backoff| milliseconds(backoff.longest)),
             max_attempts: self.attempts_max,
+            attempt_timeout_milliseconds: self.consumer_attempt_timeout.map(milliseconds),
             ..ConsumerSettings::default()
         })
     }

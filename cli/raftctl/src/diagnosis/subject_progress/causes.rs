@@ -30,6 +30,7 @@ enum SubjectWaitCauseKind {
     NoWorkers,
     Scheduled,
     Postponed,
+    Limited,
     Backlog,
 }
 
@@ -38,7 +39,10 @@ impl SubjectWaitCause {
     pub(super) fn is_problem(&self) -> bool {
         !matches!(
             self.kind,
-            SubjectWaitCauseKind::Scheduled | SubjectWaitCauseKind::Postponed | SubjectWaitCauseKind::Backlog
+            SubjectWaitCauseKind::Scheduled
+                | SubjectWaitCauseKind::Postponed
+                | SubjectWaitCauseKind::Limited
+                | SubjectWaitCauseKind::Backlog
         )
     }
 }
@@ -58,6 +62,7 @@ pub(super) fn find(
     let candidates = match queue.state() {
         SubjectState::Done | SubjectState::Unspecified => Vec::new(),
         SubjectState::Scheduled => vec![Some(case.scheduled()), paused],
+        SubjectState::Waiting if queue.deferred && !queue.out_of_range => vec![case.ordinary_wait(), paused],
         SubjectState::Leased => vec![case.hung_handler(), case.failed()],
         SubjectState::Ready | SubjectState::Waiting | SubjectState::Parked | SubjectState::Behind => vec![
             case.stalled(),
@@ -120,6 +125,22 @@ impl SubjectDiagnosis<'_> {
         )
     }
 
+    fn with_next_attempt(&self, text: &str) -> String {
+        let next = consumer_causes::next_attempt(self.observed, self.queue.next_attempt_time_micros);
+        format!("{text}{}", next.unwrap_or_default())
+    }
+
+    fn limited(&self) -> Option<SubjectWaitCause> {
+        Some(SubjectWaitCause {
+            kind: SubjectWaitCauseKind::Limited,
+            text: format!(
+                "It waits for its turn, because the consumer is limited by {}",
+                self.observed.reached_limit()?
+            ),
+            next: self.observed.limit_remedy()?,
+        })
+    }
+
     fn scheduled(&self) -> SubjectWaitCause {
         let name = self.name;
         let due = self.queue.due_time_micros;
@@ -167,7 +188,7 @@ impl SubjectDiagnosis<'_> {
     }
 
     fn failed(&self) -> Option<SubjectWaitCause> {
-        let has_failed = self.queue.attempts > 0 || !self.queue.error.is_empty();
+        let has_failed = !self.queue.deferred && (self.queue.attempts > 0 || !self.queue.error.is_empty());
         let (kind, text) = match self.queue.state() {
             SubjectState::Parked => (
                 SubjectWaitCauseKind::Parked,
@@ -181,7 +202,7 @@ impl SubjectDiagnosis<'_> {
         };
         Some(SubjectWaitCause {
             kind,
-            text: text.to_owned(),
+            text: self.with_next_attempt(text),
             next: self.failure_advice(self.queue.index),
         })
     }
@@ -260,10 +281,20 @@ impl SubjectDiagnosis<'_> {
     /// The cause if nothing is wrong.
     fn ordinary_wait(&self) -> Option<SubjectWaitCause> {
         let name = self.name;
+        let wait = if self.queue.postponed {
+            format!(
+                "Workers have postponed the operation {}",
+                words::count(self.queue.postponements.into(), "time")
+            )
+        } else {
+            "The queue waits for its next attempt, and no error is known".to_owned()
+        };
+        let limited = self.limited();
         match self.queue.state() {
+            SubjectState::Ready | SubjectState::Behind if limited.is_some() => limited,
             SubjectState::Waiting => Some(SubjectWaitCause {
                 kind: SubjectWaitCauseKind::Postponed,
-                text: "The queue waits for its next attempt, and no error is known".to_owned(),
+                text: self.with_next_attempt(&wait),
                 next: format!("wait, or end the wait with {}", self.retry_command()),
             }),
             SubjectState::Ready | SubjectState::Behind => Some(SubjectWaitCause {

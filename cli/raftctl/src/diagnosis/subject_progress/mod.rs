@@ -61,7 +61,12 @@ fn summary(queue: &SubjectProgress) -> String {
         _ => format!("Operation {index} is next"),
     };
     if queue.attempts > 0 {
-        text += &format!(", after {}", count(queue.attempts.into(), "failed attempt"));
+        let noun = if queue.deferred {
+            "attempt"
+        } else {
+            "failed attempt"
+        };
+        text += &format!(", after {}", count(queue.attempts.into(), noun));
     }
     if let Some(worker) = worker.filter(|_| queue.state() != SubjectState::Leased) {
         text += &format!("; {worker} had it last");

@@ -2,8 +2,8 @@
 
 use raftlog_health::ObservedConsumer;
 use raftlog_proto::v1::{
-    Consumer, ConsumerCauses, ConsumerFilter, ConsumerOrder, ConsumerSettings, ConsumerStall, ConsumerStatus,
-    Queue, SubjectProgress,
+    Consumer, ConsumerCauses, ConsumerFilter, ConsumerLimit, ConsumerOrder, ConsumerSettings, ConsumerStall,
+    ConsumerStatus, Queue, SubjectProgress,
     SubjectState::{self, Behind, Done, Leased, Parked, Ready, Scheduled, Waiting},
 };
 use serde_json::json;
@@ -138,6 +138,36 @@ fn a_command_has_no_subject_that_a_shell_would_interpret() {
         let found = progress(subject, Parked, |_| ());
         assert!(
             found.problem().unwrap().next.contains("--subject SUBJECT`"),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
+fn postponements_delayed_nacks_and_limits_are_no_problems() {
+    let delay: ProgressFixtureEdit = |it| {
+        it.queue.deferred = true;
+        it.queue.attempts = 1;
+        it.queue.next_attempt_time_micros = 3 * HOUR_MICROS;
+    };
+    let postpone: ProgressFixtureEdit = |it| {
+        it.queue.deferred = true;
+        it.queue.postponed = true;
+        it.queue.postponements = 2;
+        it.status.waiting_pulls = 0;
+    };
+    let limit: ProgressFixtureEdit = |it| {
+        it.settings.max_leases = Some(2);
+        it.status.set_limited_by(ConsumerLimit::MaxLeases);
+    };
+    for (state, change, part) in [
+        (Waiting, delay, "at 1970-01-01T03:00:00.000000Z, in 2 hours"),
+        (Waiting, postpone, "postponed the operation 2 times"),
+        (Behind, limit, "limited by max_leases 2"),
+    ] {
+        let found = progress("a/1", state, change);
+        assert!(
+            found.problem().is_none() && found.causes[0].text.contains(part),
             "{found:?}"
         );
     }
