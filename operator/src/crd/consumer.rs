@@ -118,6 +118,30 @@ pub struct RaftConsumerSpec {
     ))]
     pub delay: Option<String>,
 
+    /// The most queues that all pods together deliver at a time. Without this field, the consumer keeps the limit that it has: 0 removes
+    /// it. It needs feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 0, max = 1_000_000))]
+    pub max_leases: Option<i32>,
+
+    /// The most operations that all pods together deliver, retries included, such as 100/s, 30/m or 1000/h. Without this field, the
+    /// consumer keeps the limit that it has: 0/s removes it. It needs feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 32))]
+    #[x_kube(validation = Rule::new("self.matches('^(0|[1-9][0-9]{0,8})/[smh]$')").message(
+        "maxRate must be a whole number with a unit: write for example 100/s, 30/m or 1000/h, or 0/s for no limit"
+    ))]
+    pub max_rate: Option<String>,
+
+    /// The cluster ends a lease that has made no progress for this long, and counts a failed attempt; at most 24h. Choose more than
+    /// http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it. It needs feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 10))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]{1,8}(ms|s|m)|[0-9]{1,2}h)$') && duration(self) <= duration('24h')").message(
+        "attemptTimeout must be a whole number of ms, s, m or h, and at most 24h: write for example 5m, or 0s for no limit"
+    ))]
+    pub attempt_timeout: Option<String>,
+
     /// The endpoint, and the requests to it.
     pub http: ConsumerHttpDeliverySpec,
 
@@ -376,7 +400,7 @@ pub struct RaftConsumerStatus {
     /// The time of the oldest of them, plus the delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_pending_time: Option<Time>,
-    /// The number of queues that wait after a failed attempt.
+    /// The number of queues that wait after a failed attempt or a postponement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<i64>,
     /// The number of queues that wait for a retry or a drop.

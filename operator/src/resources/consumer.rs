@@ -247,8 +247,8 @@ fn url(consumer: &RaftConsumer) -> Value {
 /// The arguments of `raftctl deliver`. They give every setting of the consumer that the spec can have, because the cluster would keep the
 /// earlier value of an omitted one.
 ///
-/// The delay is the exception: an older CRD prunes the field, and that must not make all scheduled operations due. It is a flag and no
-/// variable, so that an image which does not know it fails, instead of delivering early.
+/// The delay, the limits and the attempt timeout are exceptions: an older CRD prunes these fields, and that must not remove the settings.
+/// They are flags and no variables, so that an image which does not know them fails, instead of delivering early.
 fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     let spec = &consumer.spec;
     let http = &consumer.spec.http;
@@ -273,10 +273,13 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
         ConsumerOrderSpec::Log => "log",
     };
     let backoff = &http.retry.backoff;
-    let others: [OptionalCliFlag; 9] = [
+    let others: [OptionalCliFlag; 12] = [
         ("order", Some(order.to_owned())),
         ("start", start(consumer)),
         ("delay", spec.delay.clone()),
+        ("max-leases", spec.max_leases.map(|number| number.to_string())),
+        ("max-rate", spec.max_rate.clone()),
+        ("consumer-attempt-timeout", spec.attempt_timeout.clone()),
         ("parallel", http.parallel.map(|number| number.to_string())),
         ("batch", http.batch.map(|number| number.to_string())),
         ("attempt-timeout", Some(http.timeout.to_string())),
@@ -362,6 +365,10 @@ pub(crate) mod tests {
             ),
             ("{startIndex: 7}", format!("--all-subjects --order=subject --start=7 {defaults}")),
             ("{startIndex: 7, delay: 7d}", format!("--all-subjects --order=subject --start=7 --delay=7d {defaults}")),
+            (
+                "{startIndex: 7, maxLeases: 0, maxRate: 30/m, attemptTimeout: 5m}",
+                format!("--all-subjects --order=subject --start=7 --max-leases=0 --max-rate=30/m --consumer-attempt-timeout=5m {defaults}"),
+            ),
             ("{startIndex: 7, delay: 0s}", format!("--all-subjects --order=subject --start=7 --delay=0s {defaults}")),
             (
                 "{startTime: '2026-01-01T00:00:00+01:00', http: {signingSecretName: s, parallel: 2, batch: 3, timeout: 4s, \

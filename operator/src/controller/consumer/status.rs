@@ -137,8 +137,10 @@ fn delivery(
     let cause = status.last_failure.as_deref().map(excerpt);
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let has_work = figures.pending != Some(0);
-    let has_failing_queues = figures.waiting > 0 || figures.failing > 0;
-    let is_failing = has_failing_queues || (has_work && status.endpoint == EndpointState::Failing);
+    let has_failing_queues = figures.waiting > figures.postponed || figures.failing > 0;
+    // The response that has postponed a queue also makes the endpoint count as failing.
+    let has_failing_endpoint = status.endpoint == EndpointState::Failing && figures.postponed == 0;
+    let is_failing = has_failing_queues || (has_work && has_failing_endpoint);
     let is_late = figures
         .oldest_pending_seconds
         .is_none_or(|age| age >= FAILING_SECONDS);
