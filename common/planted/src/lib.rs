@@ -228,6 +228,14 @@ bugs! {
     ErasedDataCopiedBack "erased-data-copied-back" "a member that has finished an erasure copies from one that does not know it",
     ReplicatorKeepsSegments "replicator-keeps-segments" "a replicator reports an erasure while its old segments exist",
     NodeKeepsSegments "node-keeps-segments" "a node reports an erasure while its old segments exist",
+    ExpiredReadUntilRewritten "expired-read-until-rewritten"
+        "a read returns an expired operation that a file still has",
+    ExpiredThroughOmitted "expired-through-omitted"
+        "a read passes over expired operations without saying so",
+    ReadIgnoresLaterCutoff "read-ignores-later-cutoff"
+        "a read from the beginning goes on after a cutoff has overtaken it",
+    ReadBeginsAtHighestCutoff "read-begins-at-highest-cutoff"
+        "a read begins after the highest cutoff of its filter, past operations that are kept",
     FullDiskSkipsChunk "full-disk-skips-chunk" "an erasure passes over a chunk whose replacement finds no space",
 }
 

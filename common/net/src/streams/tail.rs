@@ -20,8 +20,8 @@ pub trait EncodedLogTailBatch {
     /// The memory that it uses.
     fn bytes(&self) -> usize;
 
-    /// The last erasure that is known to be applied to its operations.
-    fn last_erasure(&self) -> u64;
+    /// The generation of the log when it was read. That number rises whenever committed operations change, as by an erasure.
+    fn generation(&self) -> u64;
 }
 
 /// The memory of all tails.
@@ -53,8 +53,8 @@ pub struct LogTailCache<B: EncodedLogTailBatch> {
     pool: Arc<LogTailCachePool<B>>,
     id: u64,
     is_reading: AtomicBool,
-    /// The erasures up to this index are applied to all batches. It changes only under the lock of the batches.
-    last_erasure: AtomicU64,
+    /// No batch is of an earlier generation. It changes only under the lock of the batches.
+    generation: AtomicU64,
     /// Wakes all responses that wait for the read in progress. A lock would wake them one by one.
     has_read: Notify,
 }
@@ -83,7 +83,7 @@ impl<B: EncodedLogTailBatch> LogTailCachePool<B> {
             pool: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
             is_reading: AtomicBool::new(false),
-            last_erasure: AtomicU64::new(0),
+            generation: AtomicU64::new(0),
             has_read: Notify::new(),
         })
     }
@@ -136,24 +136,24 @@ impl<B: EncodedLogTailBatch> LogTailCache<B> {
         }
     }
 
-    /// The last erasure that the tail has learned of.
-    pub fn last_erasure(&self) -> u64 {
-        self.last_erasure.load(Ordering::Acquire)
+    /// The latest generation that the tail has learned of.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
-    /// Drops all batches if this erasure is new.
-    pub fn apply_erasure(&self, erasure: u64) {
-        if erasure > self.last_erasure() {
+    /// Drops all batches if this generation is new.
+    pub fn advance_generation(&self, generation: u64) {
+        if generation > self.generation() {
             let mut kept = self.pool.cached();
             kept.remove_tail(self.id);
-            self.last_erasure.fetch_max(erasure, Ordering::AcqRel);
+            self.generation.fetch_max(generation, Ordering::AcqRel);
         }
     }
 
-    /// Adds a batch that begins after the index `after`, unless it was read before an erasure.
+    /// Adds a batch that begins after the index `after`, unless its generation is outdated.
     pub fn push(&self, after: u64, batch: Arc<B>) {
         let mut kept = self.pool.cached();
-        if batch.last_erasure() < self.last_erasure() {
+        if batch.generation() < self.generation() {
             return;
         }
         let key = (self.id, batch.through());
@@ -192,7 +192,7 @@ mod tests {
 
     /// Has one byte, and ends at this index.
     impl EncodedLogTailBatch for u64 {
-        fn last_erasure(&self) -> u64 {
+        fn generation(&self) -> u64 {
             0
         }
 

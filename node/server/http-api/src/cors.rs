@@ -105,7 +105,7 @@ pub(crate) fn add_cors_headers(origin: HeaderValue, headers: &mut HeaderMap) {
         (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true"),
         (
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
-            "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After, Raftlog-Erased",
+            "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After, Raftlog-Erased, Raftlog-Expired-Through",
         ),
         (header::VARY, "Origin"),
     ] {

@@ -71,6 +71,7 @@ impl HttpProblem {
             reason::CONSUMER_DIFFERS | reason::TOO_MANY_CONSUMERS | reason::NOT_APPLICABLE => {
                 StatusCode::CONFLICT
             }
+            reason::OUT_OF_RANGE if metadata.contains_key("expired_through") => StatusCode::GONE,
             reason::OUT_OF_RANGE if !metadata.contains_key("first_index") => StatusCode::NOT_FOUND,
             reason::OUT_OF_RANGE | reason::CONDITION_TOO_OLD | reason::WRONG_CLUSTER | reason::OTHER_PAST => {
                 StatusCode::GONE
@@ -116,7 +117,10 @@ impl HttpProblem {
     fn document(&self, asked: &HttpRequestKind) -> Value {
         let status = self.status_for(asked);
         let metadata = self.metadata.iter().map(|(name, value)| {
-            let index = value.parse::<u64>().ok().filter(|_| name.ends_with("index"));
+            let index = value
+                .parse::<u64>()
+                .ok()
+                .filter(|_| name.ends_with("index") || name == "expired_through");
             (name.as_str(), index.map_or_else(|| json!(value), Value::from))
         });
         let mut metadata: BTreeMap<_, _> = metadata.collect();
@@ -139,6 +143,7 @@ impl HttpProblem {
             subject: metadata.remove("subject"),
             index: metadata.remove("index"),
             first_index: metadata.remove("first_index"),
+            expired_through: metadata.remove("expired_through"),
             other_metadata: metadata,
         })
     }

@@ -21,11 +21,22 @@ pub enum LogReadError {
         /// The first operation that is kept.
         first: OperationIndex,
     },
+    /// The read could select an operation that has expired.
+    #[error(
+        "operations from index {from} through {through} have expired in part or in whole: read those that are kept with skip_expired \
+         (--skip-expired), or filter by subjects that do not expire; an archive may have the others"
+    )]
+    Expired {
+        /// The operation with which the read would continue.
+        from: OperationIndex,
+        /// The highest cutoff that its filter overlaps.
+        through: OperationIndex,
+    },
     /// The operation is in a damaged chunk.
     #[error(transparent)]
     Damaged(DamagedChunk),
     /// The rest of a message cannot be sent.
-    #[error("operations were erased while they were being sent: read again")]
+    #[error("operations were erased or expired while they were being sent: read again")]
     Erased,
     /// The log has too many readers now.
     #[error(transparent)]
@@ -65,6 +76,7 @@ impl From<LogReadError> for Status {
     fn from(failed: LogReadError) -> Self {
         let (code, reason) = match failed {
             LogReadError::Dropped { first, .. } => return error::no_longer_held(first.0, failed.to_string()),
+            LogReadError::Expired { through, .. } => return error::expired(through.0, failed.to_string()),
             // All clients try another member after this reason.
             LogReadError::Damaged(_) | LogReadError::Erased => (Code::Unavailable, reason::NO_REPLICATOR),
             LogReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),

@@ -58,6 +58,7 @@ struct EncodedOperationOffsets {
     bytes: Range<usize>,
     subject: Range<usize>,
     is_erased: bool,
+    is_hole: bool,
 }
 
 /// Takes the operations that a cursor reads.
@@ -98,11 +99,13 @@ pub struct ReadBatchIndexRange {
     pub bytes: usize,
     /// The number of tombstones. An erasure changes the bytes of a batch, but not always their number.
     tombstones: usize,
+    /// Some of the operations are holes.
+    pub has_holes: bool,
     pub(super) encoding: ReadBatchEncodingOptions,
 }
 
 impl EncodedLogTailBatch for EncodedOperations {
-    fn last_erasure(&self) -> u64 {
+    fn generation(&self) -> u64 {
         self.last_erasure
     }
 
@@ -194,6 +197,7 @@ impl ReadCursorSink for ReadBatchBuilder {
             bytes: start..encoded.bytes.len(),
             subject: subject_start..encoded.subjects.len(),
             is_erased: logged.erased,
+            is_hole: logged.expired_operations > 0,
         });
     }
 }
@@ -214,9 +218,11 @@ impl ReadBatch {
         let mut ranges = Vec::<Range<usize>>::new();
         let mut last = first;
         let mut tombstones = 0;
+        let mut has_holes = false;
         for entry in matches {
             last = entry.index;
             tombstones += usize::from(entry.is_erased);
+            has_holes |= entry.is_hole;
             match ranges.last_mut() {
                 Some(range) if range.end == entry.bytes.start => range.end = entry.bytes.end,
                 _ => ranges.push(entry.bytes.clone()),
@@ -227,6 +233,7 @@ impl ReadBatch {
             last,
             bytes: ranges.iter().map(Range::len).sum(),
             tombstones,
+            has_holes,
             encoding: encoded.encoding,
         };
         Some(Self {
@@ -255,6 +262,7 @@ pub fn to_logged_operation(operation: LogOperation) -> v1::LoggedOperation {
         data: operation.data,
         running_hash: operation.running_hash,
         erased: operation.is_erased,
+        expired_operations: operation.expired_operations,
         ..Default::default()
     };
     if let Some(attributes) = &operation.attributes {

@@ -1,7 +1,7 @@
 //! The operations that loads have returned recently, by index. Free space is filled with the operations that follow them.
 //!
-//! Only an erasure changes a committed operation. So all entries belong to one **generation**, which is named by the last erasure, and each
-//! was fetched after that erasure had been committed. A later erasure clears the cache, and a load that began before it adds nothing more.
+//! Only erasure and expiry change a committed operation. So all entries belong to one **generation**, which is named by the last erasure and
+//! the cutoffs, and each was fetched after these. A later erasure or cutoff clears the cache, and a load that began before it adds nothing more.
 //!
 //! The cache knows no clients. A load gets only the operations that match its own filter, and the hashes only if it may see them.
 
@@ -51,9 +51,9 @@ impl OperationCacheEntry {
     }
 }
 
-/// The last erasure that was committed when a load began.
+/// The last erasure and the generation of the cutoffs when a load began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct OperationCacheGeneration(OperationIndex);
+pub(super) struct OperationCacheGeneration(OperationIndex, u64);
 
 #[derive(Debug)]
 pub(super) struct OperationCache {
@@ -84,7 +84,7 @@ impl OperationCache {
     pub(super) fn new(bytes_max: usize) -> Self {
         let metrics = OperationCacheMetrics::default();
         metrics.bytes_max.set(gauge_value(bytes_max));
-        let contents = OperationCacheContents::empty(OperationCacheGeneration(OperationIndex(0)));
+        let contents = OperationCacheContents::empty(OperationCacheGeneration(OperationIndex(0), 0));
         Self {
             bytes_max,
             contents: Mutex::new(contents),
@@ -96,9 +96,13 @@ impl OperationCache {
         self.metrics.register(registry);
     }
 
-    /// Clears the cache if it is older than this erasure. Returns the generation of the operations that are fetched from now on.
-    pub(super) fn advance(&self, last_erasure: OperationIndex) -> OperationCacheGeneration {
-        let generation = OperationCacheGeneration(last_erasure);
+    /// Clears the cache if it is older than this erasure or these cutoffs. Returns the generation of the operations that are fetched from now on.
+    pub(super) fn advance(
+        &self,
+        last_erasure: OperationIndex,
+        expiry_generation: u64,
+    ) -> OperationCacheGeneration {
+        let generation = OperationCacheGeneration(last_erasure, expiry_generation);
         let mut contents = self.contents();
         if generation > contents.generation {
             *contents = OperationCacheContents::empty(generation);
@@ -176,7 +180,7 @@ mod tests {
     #[test]
     fn read_ahead_ends_before_a_cached_operation_and_when_the_cache_is_full() {
         let cache = OperationCache::new(READ_AHEAD_FREE_BYTES_MIN + ENTRY_BYTES);
-        let generation = cache.advance(OperationIndex(0));
+        let generation = cache.advance(OperationIndex(0), 0);
         assert_eq!(
             cache.read_ahead_end(OperationIndex(1)).0,
             1 + READ_AHEAD_OPERATIONS_MAX
@@ -190,7 +194,7 @@ mod tests {
     #[test]
     fn the_least_recently_used_entry_is_evicted_at_the_limit() {
         let cache = OperationCache::new(2 * ENTRY_BYTES);
-        let generation = cache.advance(OperationIndex(0));
+        let generation = cache.advance(OperationIndex(0), 0);
         for index in [1, 2, 1, 3] {
             cache.insert(generation, OperationIndex(index), OperationCacheEntry::Oversized);
         }
@@ -201,12 +205,15 @@ mod tests {
     #[test]
     fn an_erasure_clears_the_cache_and_keeps_out_the_fetches_before_it() {
         let cache = OperationCache::new(usize::MAX);
-        let before = cache.advance(OperationIndex(0));
+        let before = cache.advance(OperationIndex(0), 0);
         cache.insert(before, OperationIndex(1), OperationCacheEntry::Oversized);
-        let after = cache.advance(OperationIndex(9));
-        let delayed = cache.advance(OperationIndex(0));
+        let after = cache.advance(OperationIndex(9), 0);
+        let delayed = cache.advance(OperationIndex(0), 0);
         cache.insert(delayed, OperationIndex(2), OperationCacheEntry::Oversized);
         cache.insert(after, OperationIndex(3), OperationCacheEntry::Oversized);
         assert_eq!(cached(&cache), [3]);
+        cache.advance(OperationIndex(9), 1);
+        cache.insert(after, OperationIndex(2), OperationCacheEntry::Oversized);
+        assert!(cached(&cache).is_empty(), "a cutoff does the same");
     }
 }

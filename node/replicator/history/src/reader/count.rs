@@ -32,7 +32,7 @@ impl OperationReader {
             for operation in self.fetch(next, counted.reached, BATCH_BYTES).await? {
                 let subject = operation.subject().as_bytes();
                 matches += u64::from(!subject.is_empty() && filter.matches(subject));
-                next = operation.index + 1;
+                next = operation.index.min(counted.reached) + 1;
             }
             if next > counted.reached {
                 break;

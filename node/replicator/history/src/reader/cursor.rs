@@ -3,10 +3,12 @@
 //! All matches before `next` were returned, each once and in order. In history, a cursor reads its matches itself. A cursor without an end
 //! takes them from the shared tail while it keeps up with the log, and sleeps until an operation is committed that may match.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
 use super::batch::{
@@ -14,7 +16,7 @@ use super::batch::{
 };
 use super::search::FilteredReadPlan;
 use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
-use super::{OperationReader, READS_MAX, ReadMemoryBudgetClass};
+use super::{ExpiredReadGuard, ExpiredReadPolicy, OperationReader, READS_MAX, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
 use crate::subjects::{
     LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionMatchHint,
@@ -26,6 +28,8 @@ const LIVE_MAX: Duration = Duration::from_secs(1);
 const FEW_OPERATIONS: u64 = 128;
 /// A read for a [`ReadCursorSink`] has at least this size, because the collector may leave out most operations.
 const FETCH_BYTES_MIN: usize = 16 << 10;
+/// The first step of a read of what is kept begins again at most this often, if a cutoff overtakes it.
+const RESTARTS_MAX: u8 = 8;
 
 /// A read in progress. If a step is cancelled or fails, it may have passed operations that it has not returned.
 #[derive(Debug)]
@@ -49,6 +53,9 @@ pub struct ReadCursor {
     /// When it was last at the end of the log.
     caught_up: Option<Instant>,
     woken_at: Option<Instant>,
+    /// Without a guard, it passes over all expired operations.
+    guard: Option<ExpiredReadGuard>,
+    restarts_left: u8,
 }
 
 /// The result of [`ReadCursor::step`].
@@ -82,6 +89,8 @@ impl ReadCursor {
             subscription: None,
             caught_up: None,
             woken_at: None,
+            guard: None,
+            restarts_left: 0,
         }
     }
 
@@ -112,6 +121,25 @@ impl ReadCursor {
     pub fn with_hashes(mut self, hashes: LogHashVisibility) -> Self {
         self.hashes = hashes;
         self
+    }
+
+    /// Lets the guard decide about expired operations, now and at each [step](Self::step). The end of the read must be set before.
+    pub async fn guarded(mut self, guard: ExpiredReadGuard) -> Result<Self, LogReadError> {
+        if guard.policy() == ExpiredReadPolicy::SkipInitial {
+            self.restarts_left = RESTARTS_MAX;
+        }
+        self.skip_to(guard.first_selectable());
+        self.guard = Some(guard);
+        self.check_expiry().await?;
+        Ok(self)
+    }
+
+    /// The read may have passed over expired operations up to this index, or may yet do so; otherwise 0.
+    pub fn expired_through(&self) -> OperationIndex {
+        self.guard
+            .as_ref()
+            .map(ExpiredReadGuard::expired_through)
+            .unwrap_or_default()
     }
 
     /// The operation to continue with.
@@ -208,14 +236,16 @@ impl ReadCursor {
         let is_following = self.to.is_none() && self.plan.is_none();
         if is_following && self.skip_non_matching() {
             self.caught_up = Some(Instant::now());
+            self.restarts_left = 0;
             return Ok(ReadCursorOutcome::Idle);
         }
         let commit = self.commit();
-        let batch = if is_following && self.caught_up.is_some_and(|at| at.elapsed() < LIVE_MAX) {
+        let is_live = is_following && self.caught_up.is_some_and(|at| at.elapsed() < LIVE_MAX);
+        let batch = if is_live && self.is_beyond_cutoffs() {
             self.take_from_tail(commit).await?
         } else {
             // Boxed, so that a cursor that waits at the end of the log takes little memory.
-            Box::pin(self.read_history()).await?
+            Box::pin(self.read_guarded()).await?
         };
         if self.next > commit {
             self.caught_up = Some(Instant::now());
@@ -245,18 +275,21 @@ impl ReadCursor {
             }
             let bytes_max = collector.bytes_wanted().clamp(FETCH_BYTES_MIN, BATCH_BYTES);
             for operation in self.reader.fetch(self.next, to, bytes_max).await? {
-                if !collector.fits(&operation) {
+                let is_kept = !operation.is_hole();
+                if is_kept && !collector.fits(&operation) {
                     return Ok(());
                 }
-                self.next = operation.index + 1;
-                self.last_read = Some(ResumeTokenSource::of(&operation));
-                collector.push(operation);
+                self.move_past(&operation, to);
+                if is_kept {
+                    collector.push(operation);
+                }
             }
         }
         Ok(())
     }
 
-    /// The same bytes as a batch that this cursor has returned, unless the operations were dropped or erased meanwhile.
+    /// The same bytes as a batch that this cursor has returned, unless the operations were dropped, erased or expired meanwhile.
+    /// A batch with holes cannot be read again.
     pub async fn read_again(&self, span: ReadBatchIndexRange) -> Result<ReadBatch, LogReadError> {
         self.reader.metrics.read_again.inc();
         let mut builder = self.reader.batch_builder(self.lane, span.encoding).await;
@@ -272,6 +305,79 @@ impl ReadCursor {
         batch
             .filter(|batch| batch.span == span)
             .ok_or(LogReadError::Erased)
+    }
+
+    /// Whether nothing from the next operation on has expired. Only then may it come from the tail, which knows nothing of expiry.
+    fn is_beyond_cutoffs(&self) -> bool {
+        self.next > self.reader.cutoffs().highest()
+    }
+
+    fn skip_to(&mut self, first: OperationIndex) {
+        let end = self.to.unwrap_or_else(|| self.commit()) + 1;
+        self.next = self.next.max(first.min(end));
+    }
+
+    /// A hole may end after `to`, which the cursor does not pass.
+    fn move_past(&mut self, operation: &LogOperation, to: OperationIndex) {
+        self.next = operation.index.min(to) + 1;
+        if operation.index <= to {
+            self.last_read = Some(ResumeTokenSource::of(operation));
+        }
+    }
+
+    /// The indexes that the read may still reach.
+    fn remaining_range(&self) -> RangeInclusive<OperationIndex> {
+        let to = self.to.unwrap_or(OperationIndex::MAX);
+        if self.filter.is_some() || self.next <= self.expired_through() {
+            return self.next..=to;
+        }
+        self.next..=to.min((self.next - 1).saturating_add(self.remaining))
+    }
+
+    async fn check_expiry(&mut self) -> Result<(), LogReadError> {
+        let remaining = self.remaining_range();
+        let Some(guard) = &mut self.guard else {
+            return Ok(());
+        };
+        if self.restarts_left == 0 {
+            return self.reader.check_expiry(guard, remaining, self.lane).await;
+        }
+        self.restarts_left -= 1;
+        guard.restart(self.next, self.reader.cutoffs());
+        Ok(())
+    }
+
+    /// Reads history. If a cutoff has overtaken the cursor, the batch may lack operations, so it is discarded.
+    async fn read_guarded(&mut self) -> Result<Option<ReadBatch>, LogReadError> {
+        loop {
+            let range = self.remaining_range();
+            let remaining = self.remaining;
+            let last_read = self.last_read;
+            let batch = self.read_history().await?;
+            if self.try_accept_cutoffs(&range) {
+                self.restarts_left = 0;
+                return Ok(batch);
+            }
+            drop(batch);
+            self.next = *range.start();
+            self.remaining = remaining;
+            self.last_read = last_read;
+            self.plan = None;
+            self.check_expiry().await?;
+        }
+    }
+
+    /// Returns whether the guard allows this range under the present cutoffs, without a look into the log.
+    fn try_accept_cutoffs(&mut self, range: &RangeInclusive<OperationIndex>) -> bool {
+        let cutoffs = self.reader.cutoffs();
+        let Some(guard) = self.guard.as_mut().filter(|it| !it.has_accepted(&cutoffs)) else {
+            return true;
+        };
+        let is_allowed = guard.ranges_to_check(range, &cutoffs).is_empty();
+        if is_allowed {
+            guard.accept(*range.start(), cutoffs);
+        }
+        is_allowed
     }
 
     /// Passes the new operations that are known not to match. Returns whether no others are left.
@@ -300,6 +406,9 @@ impl ReadCursor {
             return Ok(None);
         }
         let encoded = self.reader.tail_around(from, self.hashes).await?;
+        if !self.is_beyond_cutoffs() {
+            return Ok(None);
+        }
         self.next = encoded.last.index + 1;
         self.last_read = Some(encoded.last);
         Ok(ReadBatch::select(encoded, from, self.filter.as_ref()))
@@ -325,16 +434,25 @@ impl ReadCursor {
         builder: &mut ReadBatchBuilder,
         to: OperationIndex,
     ) -> Result<(), LogReadError> {
-        let Some(filter) = self.filter.clone() else {
-            let last = to.min(self.next.saturating_add(self.remaining - 1));
-            let operations = self.reader.fetch(self.next, last, BATCH_BYTES).await?;
-            self.last_read = operations.last().map(ResumeTokenSource::of);
-            self.next += operations.len() as u64;
-            self.remaining -= operations.len() as u64;
-            builder.extend(operations);
-            return Ok(());
-        };
-        self.collect_matches(&filter, builder, to).await
+        if let Some(filter) = self.filter.clone() {
+            return self.collect_matches(&filter, builder, to).await;
+        }
+        let last = to.min(*self.remaining_range().end());
+        let mut operations = self.reader.fetch(self.next, last, BATCH_BYTES).await?;
+        let policy = self.guard.as_ref().map(ExpiredReadGuard::policy);
+        let returns_holes = policy == Some(ExpiredReadPolicy::ReturnHoles);
+        let end = if returns_holes { OperationIndex::MAX } else { to };
+        operations.retain(|operation| {
+            if self.remaining == 0 {
+                return false;
+            }
+            self.move_past(operation, end);
+            let is_returned = returns_holes || !operation.is_hole();
+            self.remaining -= u64::from(is_returned);
+            is_returned
+        });
+        builder.extend(operations);
+        Ok(())
     }
 
     async fn collect_matches(
@@ -372,12 +490,11 @@ impl ReadCursor {
                 plan.fetched(&operations);
             }
             for operation in operations {
-                let is_match = filter.matches(operation.subject().as_bytes());
+                let is_match = !operation.is_hole() && filter.matches(operation.subject().as_bytes());
                 if is_match && !collector.fits(&operation) {
                     return Ok(());
                 }
-                self.next = operation.index + 1;
-                self.last_read = Some(ResumeTokenSource::of(&operation));
+                self.move_past(&operation, to);
                 if is_match {
                     collector.push(operation);
                     self.remaining -= 1;

@@ -101,7 +101,9 @@ impl OperationReader {
         let mut end = page.end.as_ref();
         let mut last = None;
         for (subject, latest) in &page.subjects {
-            let mut listed = self.listed(subject, *latest, request.with_operations).await?;
+            let Some(mut listed) = self.listed(subject, *latest, request.with_operations).await? else {
+                continue;
+            };
             if let Some(operation) = &mut listed.operation {
                 hashes.apply(operation);
             }
@@ -129,12 +131,13 @@ impl OperationReader {
         Ok(Some(bytes))
     }
 
+    /// `None` if the operation has expired since the index was asked.
     async fn listed(
         &self,
         subject: &[u8],
         latest: LatestSubjectOperation,
         with_operation: bool,
-    ) -> Result<v1::ListedSubject, LogReadError> {
+    ) -> Result<Option<v1::ListedSubject>, LogReadError> {
         let mut listed = v1::ListedSubject {
             subject: String::from_utf8_lossy(subject).into(),
             index: latest.index.0,
@@ -143,16 +146,14 @@ impl OperationReader {
         match latest.time {
             Some(time) if !with_operation => listed.time_micros = time.0,
             _ => {
-                let operation = to_logged_operation(
-                    self.log
-                        .look_up(latest.index)
-                        .await?
-                        .ok_or(LogReadError::Stopping)?,
-                );
+                let Some(operation) = self.look_up_kept(latest.index).await? else {
+                    return Ok(None);
+                };
+                let operation = to_logged_operation(operation);
                 listed.time_micros = operation.time_micros;
                 listed.operation = with_operation.then_some(operation);
             }
         }
-        Ok(listed)
+        Ok(Some(listed))
     }
 }

@@ -13,13 +13,14 @@ use futures::{StreamExt as _, stream};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio::time::timeout;
 
 use super::batch::BATCH_BYTES;
 use super::cache::{OperationCacheEntry, OperationCacheGeneration};
 use super::preencoded::PreencodedOperation;
 use super::search::{BYTES_PER_MATCH, COALESCE_DISTANCE};
-use super::{LogHashVisibility, OperationReader, ReadMemoryBudgetClass};
+use super::{ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
 use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSearch};
 
@@ -47,6 +48,8 @@ pub struct SubjectReadRequest {
     pub to: OperationIndex,
     /// The matches to return.
     pub extent: SubjectReadLimit,
+    /// The expired operations to pass over.
+    pub expired: ExpiredReadPolicy,
 }
 
 /// The matches of its range that a load returns.
@@ -69,6 +72,8 @@ pub enum SubjectReadOutcome {
         operations: Bytes,
         /// The field `searched_through` of that response.
         searched_through: OperationIndex,
+        /// Its field `expired_through`.
+        expired_through: OperationIndex,
     },
     /// A cursor has to serve this read.
     NeedsStream,
@@ -88,6 +93,11 @@ struct ReadManyCallContext<'a> {
     reader: &'a OperationReader,
     /// `None` if fetched operations must not be cached.
     generation: Option<OperationCacheGeneration>,
+    /// The cutoffs from before the search.
+    cutoffs: Arc<ExpiryCutoffs>,
+    /// The cutoffs from after the search.
+    later_cutoffs: Arc<ExpiryCutoffs>,
+    lane: ReadMemoryBudgetClass,
     hashes: LogHashVisibility,
     share: Mutex<MemoryBudgetReservation>,
 }
@@ -112,13 +122,19 @@ impl OperationReader {
     ) -> ReadManyResults {
         let first_kept = self.log.dropped().borrow().index + 1;
         let floor = first_kept.max(self.log.first_with_attributes());
+        let cutoffs = self.cutoffs();
         let searches = loads.iter().map(|load| load.search_from(floor)).collect();
         let matches = self.index.search_many(searches).await;
 
-        let generation = self.cache.advance(*self.log.last_erasure().borrow());
+        let generation = self
+            .cache
+            .advance(*self.log.last_erasure().borrow(), self.expiry_generation());
         let call = ReadManyCallContext {
             reader: self,
             generation: (!self.log.is_auditing_erasures()).then_some(generation),
+            cutoffs,
+            later_cutoffs: self.cutoffs(),
+            lane,
             hashes,
             share: Mutex::new(self.lanes[lane as usize].share()),
         };
@@ -139,9 +155,9 @@ impl OperationReader {
         ReadManyResults { outcomes, share }
     }
 
-    /// Clears the cache after an erasure, so that erased data do not stay in it until the next load.
+    /// Clears the cache after an erasure or a cutoff, so that their data do not stay in it until the next load.
     pub fn evict_erased(&self, last_erasure: OperationIndex) {
-        self.cache.advance(last_erasure);
+        self.cache.advance(last_erasure, self.expiry_generation());
     }
 }
 
@@ -190,6 +206,9 @@ impl ReadManyCallContext<'_> {
         if load.reaches_start(&matches) {
             self.reader.first_readable_from(load.from, Some(&load.filter))?;
         }
+        let Some(expired_through) = self.expired_through(load).await? else {
+            return Ok(SubjectReadOutcome::NeedsStream);
+        };
         let mut partial = PartialSubjectRead::default();
         if let Err(ReadNeedsStreamError) = self.collect(&load.filter, &matches, &mut partial).await {
             self.release(partial.bytes);
@@ -208,7 +227,34 @@ impl ReadManyCallContext<'_> {
         Ok(SubjectReadOutcome::Loaded {
             operations: encoded.into(),
             searched_through: load.searched_through(&matches),
+            expired_through,
         })
+    }
+
+    /// Applies the policy of a load. `None` if a cursor has to decide, because a cutoff has moved during the search or the check is slow.
+    async fn expired_through(
+        &self,
+        load: &SubjectReadRequest,
+    ) -> Result<Option<OperationIndex>, LogReadError> {
+        if self.later_cutoffs.is_empty() {
+            return Ok(Some(OperationIndex(0)));
+        }
+        let filter = Some(load.filter.clone());
+        let mut guard = ExpiredReadGuard::new(load.expired, filter, load.from, Arc::clone(&self.cutoffs));
+        if !Arc::ptr_eq(&self.cutoffs, &self.later_cutoffs)
+            && guard.highest_of(&self.later_cutoffs) >= load.from
+        {
+            return Ok(None);
+        }
+        let range = load.from..=load.to;
+        if !guard.ranges_to_check(&range, &self.cutoffs).is_empty() {
+            let check = self.reader.check_expiry(&mut guard, range, self.lane);
+            let Ok(checked) = Box::pin(timeout(FETCH_TIMEOUT, check)).await else {
+                return Ok(None);
+            };
+            checked?;
+        }
+        Ok(Some(guard.expired_through()))
     }
 
     /// Takes the ascending matches from the cache, and fetches the others.
@@ -277,6 +323,13 @@ impl ReadManyCallContext<'_> {
         };
         let fetched = self.reader.fetch(run[0], end, bytes_max).await;
         let mut operations = fetched.map_err(|_| ReadNeedsStreamError)?;
+        let covers_match = |hole: &LogOperation| {
+            let before = run.partition_point(|index| *index < hole.first_index());
+            run.get(before).is_some_and(|index| *index <= hole.index)
+        };
+        if operations.iter().any(|it| it.is_hole() && covers_match(it)) {
+            return Err(ReadNeedsStreamError);
+        }
         let read_ahead = operations.extract_if(.., |operation| operation.index > last);
         for operation in read_ahead.filter(|operation| !operation.subject().is_empty()) {
             self.cache(operation);

@@ -12,12 +12,16 @@
 //! A caller that bounds its own memory, and wants the operations themselves, [collects](ReadCursor::collect) them without batches.
 //!
 //! Short reads of subjects need no cursor: [`OperationReader::load`] serves many at once, and caches their operations.
+//!
+//! Nothing here returns an expired operation. A cursor passes over them, unless it is given an [`ExpiredReadGuard`].
 
 mod batch;
 mod cache;
 mod count;
 mod cursor;
 mod erasure;
+mod expiry;
+mod expiry_guard;
 mod list;
 mod load;
 mod preencoded;
@@ -43,6 +47,7 @@ use cache::OperationCache;
 
 pub use batch::{ReadBatch, ReadBatchIndexRange, ReadCursorSink, to_logged_operation};
 pub use cursor::{ReadCursor, ReadCursorOutcome};
+pub use expiry_guard::{ExpiredReadGuard, ExpiredReadPolicy, mask_expired};
 pub use load::{ReadManyResults, SubjectReadLimit, SubjectReadOutcome, SubjectReadRequest};
 pub use token::{LogHashVisibility, ParsedResumeToken};
 
@@ -197,7 +202,8 @@ impl OperationReader {
         ReadBatchBuilder::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
     }
 
-    /// The operations for one batch from the committed operation `first` on, at least one.
+    /// The operations for one batch from the committed operation `first` on, at least one. Those that have expired are holes, of
+    /// which the last may end after `last`.
     async fn fetch(
         &self,
         first: OperationIndex,
@@ -205,7 +211,7 @@ impl OperationReader {
         bytes_max: usize,
     ) -> Result<Vec<LogOperation>, LogReadError> {
         let operations = self.log.fetch(first, last, bytes_max).await?;
-        Some(operations)
+        Some(mask_expired(operations, &self.cutoffs()))
             .filter(|it| !it.is_empty())
             .ok_or(LogReadError::Stopping)
     }
@@ -224,7 +230,7 @@ impl OperationReader {
             }
             Arc::clone(&live.tails[hashes as usize])
         };
-        tail.apply_erasure(self.log.last_erasure().borrow().0);
+        tail.advance_generation(self.log.last_erasure().borrow().0);
         let read = || async {
             let mut builder = self
                 .batch_builder(
@@ -232,7 +238,7 @@ impl OperationReader {
                     ReadBatchEncodingOptions { tokens, hashes },
                 )
                 .await;
-            builder.set_last_erasure(tail.last_erasure());
+            builder.set_last_erasure(tail.generation());
             builder.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
             builder.finish().ok_or(LogReadError::Stopping)
         };

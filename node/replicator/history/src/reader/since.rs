@@ -47,7 +47,8 @@ impl OperationReader {
         }
     }
 
-    /// The first operation at or after `time`, up to the committed operation `to`; the one after `to` if there is none.
+    /// The first operation at or after `time`, up to the committed operation `to`; the one after `to` if there is none. A hole has only
+    /// its last time, so a time inside it yields its first index.
     ///
     /// Fails with [`LogReadError::Dropped`] if that may be an operation that was dropped. None of those that are kept is earlier than `time`
     /// then.
@@ -65,6 +66,7 @@ impl OperationReader {
             let middle = low + (high - low) / 2;
             match self.look_up_near(middle, low..high).await {
                 Ok(Some(operation)) => {
+                    let first = operation.first_index();
                     if operation
                         .attributes
                         .is_none_or(|attributes| attributes.time < time)
@@ -72,7 +74,7 @@ impl OperationReader {
                         low = operation.index + 1;
                         is_sure = true;
                     } else {
-                        high = operation.index;
+                        high = first;
                     }
                 }
                 Ok(None) => return Err(LogReadError::Stopping),

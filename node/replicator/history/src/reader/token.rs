@@ -148,7 +148,7 @@ impl ParsedResumeToken {
         })
     }
 
-    /// The token that continues with `next`, if the operation before it is committed here.
+    /// The token that continues with `next`, if the operation before it is committed here, and not inside a hole.
     pub(super) async fn before(
         next: OperationIndex,
         log: &dyn CommittedLog,
@@ -159,7 +159,8 @@ impl ParsedResumeToken {
         if index > *log.commit().borrow() {
             return None;
         }
-        Some(Self::after(look_up(log, index).await.ok()?, cluster, hashes))
+        let last = look_up(log, index).await.ok()?;
+        (last.index == index).then(|| Self::after(last, cluster, hashes))
     }
 
     /// The operation to continue with.
@@ -214,6 +215,8 @@ impl ParsedResumeToken {
 
     fn check_proof(&self, ours: ResumeTokenSource) -> Result<(), LogReadError> {
         let is_same = match self.proof {
+            // Inside a hole, the check of the cluster and its lineage has to suffice.
+            _ if ours.index > self.index => true,
             ResumeTokenFingerprint::RunningHash(hash) => hash == ours.running_hash,
             // Without a time, the check of the cluster has to suffice.
             ResumeTokenFingerprint::Time(time) => {
@@ -228,7 +231,7 @@ impl ParsedResumeToken {
     }
 }
 
-/// The operation at a committed index, which may be the last dropped operation.
+/// The operation at a committed index, which may be the last dropped operation. For an index inside a hole, it is the end of that hole.
 async fn look_up(log: &dyn CommittedLog, index: OperationIndex) -> Result<ResumeTokenSource, LogReadError> {
     let first = match log.look_up(index).await {
         Err(LogReadError::Dropped { first, .. }) => first,

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use raftlog_application::attributes::{InvalidSubjectOrHeaders, check_subject};
 use raftlog_proto::FILTERS_MAX;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use thiserror::Error;
 
 /// Why a filter is rejected. The messages do not quote the client's subjects.
@@ -104,6 +106,26 @@ impl SubjectFilter {
         self.0[..after]
             .last()
             .is_some_and(|pattern| pattern.matches(subject))
+    }
+
+    /// Whether a subject with this prefix can match.
+    pub(crate) fn overlaps(&self, prefix: &str) -> bool {
+        let prefix = prefix.as_bytes();
+        self.0
+            .iter()
+            .any(|pattern| pattern.text.starts_with(prefix) || pattern.matches(prefix))
+    }
+
+    /// All matches up to this index have expired.
+    pub(crate) fn lowest_cutoff(&self, cutoffs: &ExpiryCutoffs) -> OperationIndex {
+        let texts = self
+            .0
+            .iter()
+            .map(|pattern| String::from_utf8_lossy(&pattern.text));
+        texts
+            .map(|text| cutoffs.of_subject(&text))
+            .min()
+            .unwrap_or_default()
     }
 
     pub(super) fn patterns(&self) -> &[SubjectPattern] {

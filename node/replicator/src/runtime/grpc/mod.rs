@@ -2,6 +2,7 @@
 
 mod contact;
 mod erasure;
+mod expired_reads;
 #[cfg(test)]
 mod filter_tests;
 mod loads;

@@ -18,6 +18,8 @@
 //! expect a later index. A watch that is so slow that the log is compacted beyond it ends in the same way:
 //! no operation is kept for it. With a filter, operations from before feature level 3 do not count, as they have no subject.
 //!
+//! Expired operations are `OUT_OF_RANGE` without a first index, unless the request [passes over them](super::expired_reads).
+//!
 //! Each call begins with its [`AuthorizedReadScope`]: a client that is limited to prefixes gets nothing outside them, and no hashes.
 //!
 //! A watch without `until_current` ends with `UNAVAILABLE` when it waits at a replicator that has lost contact with
@@ -31,8 +33,8 @@ use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{
-    LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor, ReadMemoryBudgetClass,
-    SubjectReadLimit, SubjectReadRequest,
+    ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor,
+    ReadMemoryBudgetClass, SubjectReadLimit, SubjectReadRequest,
 };
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_net::budget::ClientFairnessKey;
@@ -58,7 +60,7 @@ use crate::core::ReadIndexError;
 use crate::runtime::grpc::contact::LeaderContactMonitor;
 use crate::runtime::grpc::sending::{ReadStreamOptions, ReadStreamSpawner};
 use crate::runtime::grpc::watchers::WatcherRegistry;
-use crate::runtime::grpc::{loads, wire};
+use crate::runtime::grpc::{expired_reads, loads, wire};
 use crate::runtime::handle::{ReplicatorCoreHandle, ReplicatorShutdownError};
 
 /// Maximum time that a read waits for its read index.
@@ -175,25 +177,20 @@ impl OperationLogService {
         cursor.in_lane(lane(slot)).with_hashes(hashes(visibility))
     }
 
-    /// Checks that a committed range is one operation, whose subject has one of these prefixes.
+    /// Checks that a committed range is one operation, whose subject has one of these prefixes, or may have had one.
     async fn check_single_operation(
         &self,
         from: OperationIndex,
         to: OperationIndex,
         prefixes: &[String],
     ) -> Result<(), Status> {
-        let operation = self
-            .spawner
-            .reader
-            .log()
-            .look_up(from)
-            .await?
-            .ok_or(LogReadError::Stopping)?;
-        if from == to
-            && prefixes
-                .iter()
-                .any(|prefix| operation.subject().starts_with(prefix))
-        {
+        let operation = self.spawner.reader.look_up_kept(from).await?;
+        let cutoffs = self.spawner.reader.cutoffs();
+        let is_within = |prefix: &String| match &operation {
+            Some(operation) => operation.subject().starts_with(prefix),
+            None => from <= cutoffs.highest_overlapping(prefix),
+        };
+        if from == to && prefixes.iter().any(is_within) {
             return Ok(());
         }
         let message = "the operation is outside the prefixes of the client";
@@ -225,6 +222,7 @@ impl OperationLog for OperationLogService {
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         let filter = filter(&request.subjects, &request.subject_prefixes)?;
+        let policy = expired_reads::policy_of_watch(&request, filter.as_ref())?;
         let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
             ("", _) => None,
@@ -249,11 +247,13 @@ impl OperationLog for OperationLogService {
             }
             reader.first_readable_from(from, filter.as_ref())?;
         }
-        let mut cursor = self.cursor(from, filter, visibility, &slot).with_tokens();
+        let mut cursor = self.cursor(from, filter.clone(), visibility, &slot).with_tokens();
         if request.until_current {
             cursor = cursor.until(self.readable(request.allow_stale).await?, None);
         }
         let awaits_leader = self.check_erasures(&request, from).await?;
+        let guard = ExpiredReadGuard::new(policy, filter, from, reader.cutoffs());
+        let cursor = cursor.guarded(guard).await?;
         let call = ReadStreamOptions {
             awaits_leader,
             watch: Some(watchers.watch(peer, from)),
@@ -298,19 +298,28 @@ impl OperationLog for OperationLogService {
             from = reader.start_since(from, time, to).await?;
         }
         let since_index = since.map(|_| from);
-        if let Some(last) = last {
-            from = reader
-                .start_of_last(from, to, filter.as_ref(), last, lane(&slot))
-                .await?;
-        } else {
-            reader.first_readable_from(from, filter.as_ref())?;
-        }
+        let policy = expired_reads::policy_of_read(&request, filter.as_ref());
+        let start = match last {
+            Some(last) if filter.is_none() && policy != ExpiredReadPolicy::REJECT => {
+                reader.start_of_last_kept(from, to, last, lane(&slot)).await?
+            }
+            Some(last) => {
+                reader
+                    .start_of_last(from, to, filter.as_ref(), last, lane(&slot))
+                    .await?
+            }
+            None => reader.first_readable_from(from, filter.as_ref()).map(|_| from)?,
+        };
+        // The search for the last matches of a filter has passed over expired operations before `start`.
+        let searched_from = if filter.is_some() { from } else { start };
+        let guard = ExpiredReadGuard::new(policy, filter.clone(), searched_from, reader.cutoffs());
         let call = ReadStreamOptions {
             needs_message: filter.is_some() || limit.or(last).is_some() || since.is_some(),
             since_index,
             ..ReadStreamOptions::default()
         };
-        let cursor = self.cursor(from, filter, visibility, &slot).until(to, limit);
+        let cursor = self.cursor(start, filter, visibility, &slot).until(to, limit);
+        let cursor = cursor.guarded(guard).await?;
         Ok(self.spawner.start(&slot, cursor, call))
     }
 
@@ -433,6 +442,7 @@ fn subject_load(
         (limit, _) => SubjectReadLimit::First(limit),
     };
     Ok(SubjectReadRequest {
+        expired: expired_reads::policy_of_read(read, Some(&filter)),
         filter,
         from,
         to,

@@ -3,6 +3,7 @@
 //! The next batch is read only when the connection has written the previous. A message has no operations only if it is
 //! [due](ReadStreamTask::is_due).
 
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +67,8 @@ struct ReadStreamTask {
     message: Option<OutgoingReadMessage>,
     /// The last erasure before the cursor's latest step.
     last_erasure: OperationIndex,
+    /// The generation of the cutoffs before that step.
+    expiry_generation: u64,
     began: Instant,
     /// When that message, or else the call, began.
     sent_at: Instant,
@@ -87,6 +90,7 @@ impl ReadStreamSpawner {
             outlet,
             message: None,
             last_erasure: OperationIndex(0),
+            expiry_generation: 0,
             began: Instant::now(),
             sent_at: Instant::now(),
         };
@@ -134,6 +138,7 @@ impl ReadStreamTask {
         }
         loop {
             self.last_erasure = *self.spawner.reader.log().last_erasure().borrow();
+            self.expiry_generation = self.spawner.reader.expiry_generation();
             let step = self.cursor.step().await?;
             if let Some(watch) = &self.options.watch {
                 match &step {
@@ -214,7 +219,8 @@ impl ReadStreamTask {
                 || self.options.keep_alive && silence >= KEEP_ALIVE_INTERVAL
         } else {
             // The last message says how far the search has reached.
-            self.options.needs_message && (self.cursor.is_done() || silence >= PROGRESS_INTERVAL)
+            let needs_message = self.options.needs_message || self.cursor.expired_through().0 > 0;
+            needs_message && (self.cursor.is_done() || silence >= PROGRESS_INTERVAL)
         }
     }
 
@@ -237,7 +243,7 @@ impl ReadStreamTask {
 
     /// Sends a message, and waits until the connection has written it. No operation is kept for a client that does not read.
     async fn send(&mut self, batch: Option<ReadBatch>) -> Result<(), Status> {
-        let fields = self.fields().await;
+        let fields = self.fields(batch.as_ref()).await;
         let message = self.message.insert(OutgoingReadMessage::new(batch, fields));
         self.sent_at = Instant::now();
         let sending = async {
@@ -263,20 +269,31 @@ impl ReadStreamTask {
     }
 
     /// The encoded fields that follow the operations.
-    async fn fields(&mut self) -> Vec<u8> {
+    async fn fields(&mut self, batch: Option<&ReadBatch>) -> Vec<u8> {
         let commit_index = self.cursor.commit().0;
         let searched_through = Some(self.cursor.next().saturating_sub(1).0.min(commit_index));
         let since_index = self.options.since_index.unwrap_or_default().0;
+        let expired_through = self.cursor.expired_through().0;
         if self.options.watch.is_none() {
             let fields = ReadResponse {
                 operations: Vec::new(),
                 commit_index,
                 searched_through,
                 since_index,
+                expired_through,
             };
             return fields.encode_to_vec();
         }
         self.options.token = self.cursor.token(self.options.token).await;
+        let mut cutoffs = HashMap::new();
+        if batch.is_some_and(|batch| batch.span.has_holes) {
+            let current = self.spawner.reader.cutoffs();
+            cutoffs.extend(
+                current
+                    .iter()
+                    .map(|(prefix, cutoff)| (prefix.to_owned(), cutoff.0)),
+            );
+        }
         let fields = WatchResponse {
             operations: Vec::new(),
             commit_index,
@@ -288,6 +305,9 @@ impl ReadStreamTask {
             awaits_leader: self.options.awaits_leader,
             searched_through,
             since_index,
+            expired_through,
+            cutoffs,
+            expiry_generation: self.expiry_generation,
         };
         fields.encode_to_vec()
     }

@@ -26,6 +26,7 @@ const SHORT_BYTES_MAX: usize = 256 << 10;
 // The headers of responses.
 pub(crate) const INDEX_HEADER: &str = "raftlog-index";
 pub(crate) const SEARCHED_THROUGH_HEADER: &str = "raftlog-searched-through";
+pub(crate) const EXPIRED_THROUGH_HEADER: &str = "raftlog-expired-through";
 pub(crate) const ERASED_HEADER: &str = "raftlog-erased";
 pub(crate) const SUBMISSION_CONTINUES_HEADER: &str = "raftlog-submission-continues";
 
@@ -63,6 +64,8 @@ pub(crate) static READ_OPERATIONS: TypedApiRoute<(), OperationPageJson<'static>>
             &parameters::PAGE,
             &parameters::SINCE,
             &parameters::LAST_EVENT_ID,
+            &parameters::SKIP_EXPIRED,
+            &parameters::EXPIRED_THROUGH,
         ],
         body_max: 0,
     });

@@ -90,6 +90,9 @@ pub(crate) struct OperationPageJson<'a> {
     pub(crate) next: Option<u64>,
     /// The index up to which this page has searched. That of the last page is the index to use as `unchanged_since`.
     pub(crate) searched_through: u64,
+    /// Present if operations up to this index may be missing, because they have expired. Pass that of the first page for all later pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) expired_through: Option<u64>,
 }
 
 /// A subject, with the index and the time of its latest operation.

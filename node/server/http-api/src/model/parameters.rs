@@ -126,6 +126,19 @@ pub(crate) const PAGE: ApiParameter<FlagParameter> = ApiParameter::query(
      says. Not together with follow.",
 );
 
+pub(crate) const SKIP_EXPIRED: ApiParameter<FlagParameter> = ApiParameter::query(
+    "skip_expired",
+    FlagParameter,
+    "Pass over expired operations instead of failing with 410.",
+);
+
+pub(crate) const EXPIRED_THROUGH: ApiParameter<IntegerApiParameter> = ApiParameter::query(
+    "expired_through",
+    IntegerApiParameter::at_least(0),
+    "To continue a read: Raftlog-Expired-Through of its first response. Operations that have expired \
+     up to this index are passed over.",
+);
+
 pub(crate) const SINCE: ApiParameter<TimestampApiParameter> = ApiParameter::query(
     "since",
     TimestampApiParameter,

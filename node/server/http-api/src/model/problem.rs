@@ -36,6 +36,10 @@ pub(crate) struct HttpProblemDetailsJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "u64"))]
     pub(crate) first_index: Option<Value>,
+    /// With the status 410: the last expired operation that the request could select.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "u64"))]
+    pub(crate) expired_through: Option<Value>,
 }
 
 /// Whether a failed submission was appended.

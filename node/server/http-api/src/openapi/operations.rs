@@ -51,6 +51,10 @@ fn describe_log(api: &mut OpenApiBuilder) {
             endpoints::SEARCHED_THROUGH_HEADER,
             "Without limit, follow and page: the index to use as unchanged_since.",
         )
+        .header::<u64>(
+            endpoints::EXPIRED_THROUGH_HEADER,
+            "Present if operations up to this index may be missing, because they have expired.",
+        )
         .json_lines::<LoggedOperationJson<'_>>("One Operation in JSON per line.")
         .event_stream(
             "An unnamed event with an id and an Operation in JSON for each operation. The event position has \

@@ -55,8 +55,8 @@ pub(super) const CANNOT_ERASE: OpenApiErrorResponse = problem(
 pub(super) const GONE: OpenApiErrorResponse = problem(
     410,
     "Gone",
-    "The history does not reach back far enough, and begins at first_index; or Last-Event-ID belongs \
-     to another log.",
+    "The history does not reach back far enough, and begins at first_index; or operations have \
+     expired, up to expired_through; or Last-Event-ID belongs to another log.",
 );
 pub(super) const CONDITION_FAILED: OpenApiErrorResponse = problem(
     412,

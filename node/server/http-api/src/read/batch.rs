@@ -45,8 +45,10 @@ pub(super) struct HttpEncodedBatch {
     pub(super) commit_index: u64,
     /// For a call with `since_micros`, the index at which the replicator has begun. Otherwise it is 0.
     pub(super) since_index: u64,
-    /// See [`EncodedLogTailBatch::last_erasure`].
-    pub(super) last_erasure: u64,
+    /// See [`EncodedLogTailBatch::generation`].
+    pub(super) generation: u64,
+    /// The call passes over expired operations up to this index; 0 if it meets none.
+    pub(super) expired_through: u64,
     /// The replicator may lack an erasure from before the call.
     pub(super) awaits_leader: bool,
     /// The resume token of a message of a watch. A message of a read has the token from `ReplicatorResponseReader::with_token`, or an empty one.
@@ -55,8 +57,8 @@ pub(super) struct HttpEncodedBatch {
 }
 
 impl EncodedLogTailBatch for HttpEncodedBatch {
-    fn last_erasure(&self) -> u64 {
-        self.last_erasure
+    fn generation(&self) -> u64 {
+        self.generation
     }
 
     fn through(&self) -> u64 {
@@ -83,6 +85,7 @@ impl HttpEncodedBatch {
                 ReadResponseFormat::Lines => json::write_line(&mut text, &LoggedOperationJson::of(operation)),
                 ReadResponseFormat::Events => {
                     let id = id::of_operation(&message.resume_token, operation);
+                    let id = id::with_expiry(id, operation.index, message.expired_through);
                     for part in ["id: ", &id, "\ndata: "] {
                         text.extend_from_slice(part.as_bytes());
                     }
@@ -109,7 +112,8 @@ impl HttpEncodedBatch {
             searched_through: message.searched_through.unwrap_or_default(),
             commit_index: message.commit_index,
             since_index: message.since_index,
-            last_erasure: message.last_erasure,
+            generation: message.last_erasure.saturating_add(message.expiry_generation),
+            expired_through: message.expired_through,
             awaits_leader: message.awaits_leader,
             token: message.resume_token,
             share,

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, LogTailCache, LogTailCachePool};
+use raftlog_proto::v1;
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -114,9 +115,9 @@ impl WatchFanoutGroup {
         let running = shared
             .upgrade()
             .filter(|feed| feed.head.borrow().failure.is_none());
-        // A feed with a filter may not have heard of the erasure that this response has begun after.
+        // A feed with a filter may not have heard of the erasure or cutoff that this response has begun after.
         if let Some(feed) = &running {
-            feed.tail.apply_erasure(last.last_erasure);
+            feed.tail.advance_generation(last.generation);
         }
         let own = own.take_if(|_| match &running {
             Some(feed) => feed.has_all_after(last.searched_through),
@@ -169,12 +170,15 @@ impl SharedWatchSubscription {
                 drop(head);
                 writer.ready().await;
                 let read = || async {
-                    let last_erasure = self.feed.tail.last_erasure();
-                    let upstream = calls
-                        .read(&self.view.read(after, through), self.view.format)
-                        .await?;
+                    let generation = self.feed.tail.generation();
+                    // Even from index 1, this continues a response, so it must not pass over what has expired meanwhile.
+                    let request = v1::ReadRequest {
+                        expired_through: Some(0),
+                        ..self.view.read(after, through)
+                    };
+                    let upstream = calls.read(&request, self.view.format).await?;
                     let mut batch = upstream.with_token(token).expect_next().await?;
-                    batch.last_erasure = last_erasure;
+                    batch.generation = generation;
                     Some(Arc::new(batch))
                         .filter(|it| it.searched_through > after)
                         .ok_or_else(broken)
@@ -203,7 +207,7 @@ async fn fill(
     let filling = async {
         loop {
             let batch = Arc::new(upstream.expect_next().await?);
-            tail.apply_erasure(batch.last_erasure);
+            tail.advance_generation(batch.generation);
             let after = head.borrow().through;
             if batch.searched_through > after {
                 tail.push(after, Arc::clone(&batch));

@@ -29,6 +29,10 @@ pub(super) struct HttpWatchTask {
     limit: u64,
     /// The ID after which an event stream has resumed, until its first batch.
     resumed: Option<String>,
+    /// The first message of the watch, if the head of the response had to wait for it.
+    first: Option<Result<Arc<HttpEncodedBatch>, Status>>,
+    /// The value for the head of the response.
+    pub(super) expired_through: u64,
     /// The watch with which the response began, until it has the subscription instead.
     own_watch: Option<ReplicatorResponseReader>,
     subscription: Option<SharedWatchSubscription>,
@@ -47,7 +51,7 @@ pub(super) async fn start(
     let position = match (selection.resumed.take(), selection.last) {
         (Some(position), _) => position,
         (None, Some(_)) if selection.to.is_none_or(|to| selection.from <= to) => {
-            SseResumePosition::after(before_last(&selection, &calls).await?)
+            before_last(&selection, &calls).await?
         }
         (None, _) => SseResumePosition::after(selection.from - 1),
     };
@@ -56,7 +60,18 @@ pub(super) async fn start(
     if selection.to.is_some_and(|to| after >= to) {
         return Ok(None);
     }
-    let own = calls.watch(&selection.watch(position), format).await?;
+    let mut expired_through = position.expired_through;
+    if expired_through > 0 || resumed.is_some() {
+        selection.expired_through = selection.expired_through.max(Some(expired_through));
+    }
+    let mut own = calls.watch(&selection.watch(position), format).await?;
+    let mut first = None;
+    if selection.may_skip_expired(after) {
+        first = Some(own.expect_next().await.map(Arc::new));
+    }
+    if let Some(Ok(batch)) = &first {
+        expired_through = expired_through.max(batch.expired_through);
+    }
     following.inc();
     Ok(Some(HttpWatchTask {
         calls,
@@ -65,14 +80,19 @@ pub(super) async fn start(
         to: selection.to.unwrap_or(u64::MAX),
         limit: selection.limit.unwrap_or(u64::MAX),
         resumed,
+        first,
+        expired_through,
         own_watch: Some(own),
         subscription: None,
         following: following.clone(),
     }))
 }
 
-/// The index after which the last operations of a selection begin.
-async fn before_last(selection: &HttpLogReadOptions, calls: &ReplicatorReadClient) -> Result<u64, Status> {
+/// The position after which the last operations of a selection begin.
+async fn before_last(
+    selection: &HttpLogReadOptions,
+    calls: &ReplicatorReadClient,
+) -> Result<SseResumePosition, Status> {
     let read = selection.read();
     if read.last == 0 {
         // A watch with a filter sends a message even if it has nothing to search, and that says where the log ends.
@@ -85,17 +105,20 @@ async fn before_last(selection: &HttpLogReadOptions, calls: &ReplicatorReadClien
             ..Default::default()
         };
         let mut upstream = calls.watch(&end, ReadResponseFormat::Data).await?;
-        return Ok(upstream.expect_next().await?.commit_index.max(selection.from - 1));
+        let commit = upstream.expect_next().await?.commit_index;
+        return Ok(SseResumePosition::after(commit.max(selection.from - 1)));
     }
     let mut upstream = calls.read(&read, ReadResponseFormat::Data).await?;
-    let mut after = selection.from - 1;
+    let mut position = SseResumePosition::after(selection.from - 1);
     while let Some(batch) = upstream.next().await? {
-        match batch.first_index() {
-            Some(first) => return Ok(first.saturating_sub(1)),
-            None => after = after.max(batch.searched_through),
+        position.expired_through = batch.expired_through;
+        if let Some(first) = batch.first_index() {
+            position.after = first.saturating_sub(1);
+            break;
         }
+        position.after = position.after.max(batch.searched_through);
     }
-    Ok(after)
+    Ok(position)
 }
 
 impl HttpWatchTask {
@@ -120,7 +143,10 @@ impl HttpWatchTask {
             // A batch that was read to catch up carries the feed's token, which may be ahead of this client. Then no position is sent, and
             // the client keeps its last ID.
             let is_idle = is_idle && !id::is_ahead(&batch.token, self.after);
-            let idle = is_idle.then(|| position_event(&id::of_idle(&batch.token, self.after)));
+            let idle = is_idle.then(|| {
+                let id = id::of_idle(&batch.token, self.after);
+                position_event(&id::with_expiry(id, self.after, batch.expired_through))
+            });
             write_budgeted(writer, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
             if is_done {
                 // A browser reconnects with the last ID, and only gets its 204 if that has reached `to`.
@@ -132,8 +158,10 @@ impl HttpWatchTask {
                 return Ok(());
             }
             // If the client has resumed beyond the end of this log, its position is not checked yet. Only its own watch can do that.
-            // The feed would not wait for a leader either.
-            let is_checked = batch.searched_through == self.after && !batch.awaits_leader;
+            // The feed would not wait for a leader either, or pass over the same expired operations.
+            let is_checked = batch.searched_through == self.after
+                && !batch.awaits_leader
+                && batch.expired_through <= self.after;
             if self.own_watch.is_some()
                 && is_checked
                 && batch.commit_index.saturating_sub(self.after) <= NEAR_OPERATIONS
@@ -148,6 +176,9 @@ impl HttpWatchTask {
         &mut self,
         writer: &mut BackpressuredHttpBodyWriter,
     ) -> Result<Arc<HttpEncodedBatch>, Status> {
+        if let Some(first) = self.first.take() {
+            return first;
+        }
         if let Some(subscription) = &mut self.subscription {
             return subscription.next(self.after, &self.calls, writer).await;
         }

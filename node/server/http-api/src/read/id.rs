@@ -4,6 +4,8 @@
 //! Replicators of version 0.2.0 give a token only for the last operation of a message, so this file builds the others. A token is `1.`, and
 //! then the cluster, the index and the running hash, with 16 hex digits each. The tokens of a client that is limited to prefixes begin with
 //! `2.`, and have the time instead of the hash.
+//!
+//! A stream that has yet to pass over expired operations adds `~` and its `expired_through`, because a browser reconnects with only the ID.
 
 use raftlog_proto::v1::LoggedOperation;
 
@@ -11,6 +13,7 @@ use crate::parameters;
 
 const WITH_HASH: &str = "1.";
 const WITH_TIME: &str = "2.";
+const EXPIRY_SEPARATOR: char = '~';
 const DIGITS: usize = 16;
 const INDEX_AT: usize = WITH_HASH.len() + DIGITS;
 /// The index is followed by the hash or the time.
@@ -23,28 +26,38 @@ pub(super) struct SseResumePosition {
     pub(super) after: u64,
     /// The resume token of that operation, or empty.
     pub(super) token: String,
+    /// The stream may pass over operations that have expired up to this index.
+    pub(super) expired_through: u64,
 }
 
 impl SseResumePosition {
     pub(super) fn after(after: u64) -> Self {
         let token = String::new();
-        Self { after, token }
+        Self {
+            after,
+            token,
+            expired_through: 0,
+        }
     }
 
     /// The ID that resumes here.
     pub(super) fn id(&self) -> String {
-        of_idle(&self.token, self.after)
+        with_expiry(of_idle(&self.token, self.after), self.after, self.expired_through)
     }
 
     /// Parses an ID. Of a token, only the index is read here, and the replicator checks the rest. It must have no control characters,
     /// because a response may repeat it.
     pub(super) fn parse(id: &str) -> Option<Self> {
+        let (id, expired_through) = id.split_once(EXPIRY_SEPARATOR).unwrap_or((id, "0"));
         let is_printable = id.bytes().all(|byte| byte.is_ascii_graphic());
         let of_token = index_of(id).filter(|_| is_printable).map(|after| Self {
-            after,
             token: id.to_owned(),
+            ..Self::after(after)
         });
-        of_token.or_else(|| parameters::number(id).map(Self::after))
+        Some(Self {
+            expired_through: parameters::number(expired_through)?,
+            ..of_token.or_else(|| parameters::number(id).map(Self::after))?
+        })
     }
 }
 
@@ -74,6 +87,15 @@ pub(super) fn of_idle(token: &str, after: u64) -> String {
         token.to_owned()
     } else {
         after.to_string()
+    }
+}
+
+/// Completes the ID of a stream that has passed the index `after`.
+pub(super) fn with_expiry(id: String, after: u64, expired_through: u64) -> String {
+    if after < expired_through {
+        format!("{id}{EXPIRY_SEPARATOR}{expired_through}")
+    } else {
+        id
     }
 }
 
@@ -107,13 +129,17 @@ mod tests {
             (of_operation("2.later", &operation), 15),
             (of_idle(TOKEN, 20), 20),
             (of_idle("", 0), 0),
+            (with_expiry(TOKEN.to_owned(), 16, 30), 16),
         ] {
             assert_eq!(SseResumePosition::parse(&id).unwrap().after, after, "{id}");
+            assert_eq!(SseResumePosition::parse(&id).unwrap().id(), id);
         }
         for id in [
             "",
             "x",
             "-1",
+            "7~",
+            "7~8~9",
             &TOKEN[..49],
             &TOKEN.replace("ff", "\n\n"),
             &format!("1.{}", "é".repeat(24)),

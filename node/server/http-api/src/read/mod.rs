@@ -34,7 +34,8 @@ use tonic::Status;
 
 use crate::json;
 use crate::model::endpoints::{
-    ERASED_HEADER, READ_OPERATION, READ_OPERATIONS, SEARCHED_THROUGH_HEADER, SUBMISSION_CONTINUES_HEADER,
+    ERASED_HEADER, EXPIRED_THROUGH_HEADER, READ_OPERATION, READ_OPERATIONS, SEARCHED_THROUGH_HEADER,
+    SUBMISSION_CONTINUES_HEADER,
 };
 use crate::model::operations::OperationPageJson;
 use crate::model::parameters;
@@ -76,7 +77,11 @@ pub(crate) async fn operations(
         let slot = Arc::clone(&calls.slot);
         return Ok(
             match follow::start(selection, calls, &groups, &shared.metrics.following).await? {
-                Some(follower) => respond(format, &slot, pass, |writer| Box::pin(follower.run(writer))),
+                Some(follower) => {
+                    let expired_through = follower.expired_through;
+                    let response = respond(format, &slot, pass, |writer| Box::pin(follower.run(writer)));
+                    with_expired_through(response, expired_through)
+                }
                 // This keeps a browser from reconnecting.
                 None => StatusCode::NO_CONTENT.into_response(),
             },
@@ -91,10 +96,12 @@ pub(crate) async fn operations(
     let mut upstream = calls.read(&read, format).await?;
     let mut first = upstream.next().await?;
     if page.is_some() || selection.limit.is_some() {
-        return Ok(respond(format, &calls.slot, pass, move |writer| match page {
+        let expired_through = first.as_ref().map_or(0, |batch| batch.expired_through);
+        let response = respond(format, &calls.slot, pass, move |writer| match page {
             Some(page) => Box::pin(page.send(first, upstream, writer)),
             None => Box::pin(send(first, upstream, 0, writer)),
-        }));
+        });
+        return Ok(with_expired_through(response, expired_through));
     }
     // The header precedes the operations, but only the last message says where a read has ended.
     let to = selection.to.unwrap_or(u64::MAX);
@@ -112,6 +119,7 @@ pub(crate) async fn operations(
             end
         }
     };
+    let expired_through = first.as_ref().map_or(0, |batch| batch.expired_through);
     let due = if first.is_some() { through } else { 0 };
     let mut response = respond(format, &calls.slot, pass, move |writer| {
         Box::pin(send(first, upstream, due, writer))
@@ -119,7 +127,16 @@ pub(crate) async fn operations(
     response
         .headers_mut()
         .insert(SEARCHED_THROUGH_HEADER, through.into());
-    Ok(response)
+    Ok(with_expired_through(response, expired_through))
+}
+
+fn with_expired_through(mut response: Response, expired_through: u64) -> Response {
+    if expired_through > 0 {
+        response
+            .headers_mut()
+            .insert(EXPIRED_THROUGH_HEADER, expired_through.into());
+    }
+    response
 }
 
 pub(crate) async fn operation(

@@ -19,6 +19,7 @@ pub(super) struct ReadPageWriter {
     remaining: u64,
     bytes: usize,
     searched_through: u64,
+    expired_through: u64,
     /// The first operation that the page could not take.
     next: Option<u64>,
 }
@@ -33,6 +34,7 @@ impl ReadPageWriter {
             remaining,
             bytes: 0,
             searched_through: selection.from - 1,
+            expired_through: 0,
             next: None,
         }
     }
@@ -62,12 +64,14 @@ impl ReadPageWriter {
             operations: &[],
             next: self.next,
             searched_through: self.searched_through,
+            expired_through: Some(self.expired_through).filter(|through| *through > 0),
         })
     }
 
     /// The text of the operations that fit.
     fn take<'a>(&mut self, batch: &'a HttpEncodedBatch) -> &'a [u8] {
         let before = self.bytes;
+        self.expired_through = batch.expired_through;
         self.searched_through = self.searched_through.max(batch.searched_through);
         for (index, length) in batch.lengths() {
             if self.remaining == 0 || (self.bytes > 0 && self.bytes + length > BYTES_MAX) {

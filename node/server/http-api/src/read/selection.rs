@@ -33,6 +33,8 @@ pub(super) struct HttpLogReadOptions {
     pub(super) last: Option<u64>,
     pub(super) follows: bool,
     stale: bool,
+    /// Present if the calls to the replicator continue an earlier call, by this response or by the client.
+    pub(super) expired_through: Option<u64>,
     /// The position in the last ID of an event stream that resumes.
     pub(super) resumed: Option<SseResumePosition>,
 }
@@ -42,6 +44,7 @@ pub(super) struct HttpLogReadOptions {
 pub(super) struct ReadFilterAndFormat {
     subjects: Vec<String>,
     prefixes: Vec<String>,
+    skips_expired: bool,
     pub(super) format: ReadResponseFormat,
     /// The IDs of events depend on the visibility, so a limited client never shares a feed with an unlimited one.
     visibility: AuthorizedReadScope,
@@ -57,6 +60,7 @@ impl HttpLogReadOptions {
         let view = ReadFilterAndFormat {
             subjects: parameters::READ_SUBJECTS.get(&query),
             prefixes: parameters::READ_PREFIXES.get(&query),
+            skips_expired: parameters::SKIP_EXPIRED.get(&query)?,
             format,
             visibility: AuthorizedReadScope::Limited,
         };
@@ -81,6 +85,7 @@ impl HttpLogReadOptions {
             last: parameters::READ_LAST.get_at_least(&query, last_min)?,
             follows,
             stale: parameters::STALE.get(&query)?,
+            expired_through: parameters::EXPIRED_THROUGH.get(&query)?,
             resumed: resumed.transpose()?.flatten(),
         };
         if selection.limit.is_some() && selection.last.is_some() {
@@ -106,6 +111,16 @@ impl HttpLogReadOptions {
         Ok(self.view.visibility)
     }
 
+    /// Whether a watch after this index may pass over expired operations.
+    pub(super) fn may_skip_expired(&self, after: u64) -> bool {
+        let has_filter = !(self.view.subjects.is_empty() && self.view.prefixes.is_empty());
+        let is_from_beginning = has_filter && after == 0;
+        self.view.skips_expired
+            || self
+                .expired_through
+                .map_or(is_from_beginning, |through| through > after)
+    }
+
     /// The request for the operations after a position.
     pub(super) fn watch(&self, position: SseResumePosition) -> v1::WatchRequest {
         v1::WatchRequest {
@@ -116,6 +131,8 @@ impl HttpLogReadOptions {
             },
             resume_token: position.token,
             keep_alive: true,
+            skip_expired: self.view.skips_expired,
+            expired_through: self.expired_through,
             allow_stale: self.stale,
             subjects: self.view.subjects.clone(),
             subject_prefixes: self.view.prefixes.clone(),
@@ -127,6 +144,7 @@ impl HttpLogReadOptions {
     pub(super) fn read(&self) -> v1::ReadRequest {
         v1::ReadRequest {
             allow_stale: self.stale,
+            expired_through: self.expired_through,
             limit: self.limit.unwrap_or_default(),
             last: self.last.unwrap_or_default(),
             ..self.view.read(self.from - 1, self.to.unwrap_or_default())
@@ -203,6 +221,7 @@ impl ReadFilterAndFormat {
             from_index: after + 1,
             to_index: through,
             allow_stale: true,
+            skip_expired: self.skips_expired,
             subjects: self.subjects.clone(),
             subject_prefixes: self.prefixes.clone(),
             ..Default::default()

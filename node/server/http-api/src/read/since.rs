@@ -16,6 +16,8 @@ pub(super) async fn resolve(
     let Some(since_micros) = selection.since.take().filter(|_| selection.resumed.is_none()) else {
         return Ok(());
     };
+    // A time that turns out to be index 1 still does not ask for the beginning.
+    selection.expired_through.get_or_insert(0);
     let read = selection.read();
     let first = if selection.follows && read.last == 0 {
         // Unlike a read, a watch may begin beyond the end of the log.
@@ -23,6 +25,8 @@ pub(super) async fn resolve(
             from_index: read.from_index,
             since_micros,
             until_current: true,
+            skip_expired: read.skip_expired,
+            expired_through: read.expired_through,
             allow_stale: read.allow_stale,
             subjects: read.subjects,
             subject_prefixes: read.subject_prefixes,

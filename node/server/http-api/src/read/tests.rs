@@ -82,7 +82,7 @@ impl ReplicatorReadBackend for MockReadBackend {
             operations: vec![operation(request.from_index, self.data_bytes)],
             commit_index: *self.commit.borrow(),
             searched_through: Some(request.from_index),
-            since_index: 0,
+            ..Default::default()
         };
         let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
         tokio::spawn(async move { send(&mut writer, &first).await });
@@ -120,9 +120,7 @@ impl ReplicatorReadBackend for MockReadBackend {
                     commit_index,
                     resume_token: token(index),
                     searched_through: Some(index),
-                    since_index: 0,
-                    last_erasure: 0,
-                    awaits_leader: false,
+                    ..Default::default()
                 };
                 send(&mut writer, &message).await;
             }

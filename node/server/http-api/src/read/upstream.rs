@@ -207,8 +207,8 @@ impl ReplicatorResponseReader {
                 resume_token: token.clone(),
                 searched_through: read.searched_through,
                 since_index: read.since_index,
-                last_erasure: 0,
-                awaits_leader: false,
+                expired_through: read.expired_through,
+                ..Default::default()
             }),
         };
         // A replicator that does not say how far it has searched ignores filters.

@@ -14,8 +14,8 @@ use super::lifetimes::{SubjectIndexFixture, run_process};
 use crate::committed::LogReadError;
 use crate::reader::SubjectReadLimit::{self, All, First, Last};
 use crate::reader::{
-    LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome, SubjectReadRequest,
-    to_logged_operation,
+    ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome,
+    SubjectReadRequest, to_logged_operation,
 };
 
 const LAST: u64 = 600;
@@ -49,6 +49,7 @@ fn load(subjects: &[&str], from: u64, to: u64, extent: SubjectReadLimit) -> Subj
         from: OperationIndex(from),
         to: OperationIndex(to),
         extent,
+        expired: ExpiredReadPolicy::REJECT,
     }
 }
 
@@ -68,6 +69,7 @@ fn decoded(outcome: Result<SubjectReadOutcome, LogReadError>) -> (Vec<LoggedOper
     let Ok(SubjectReadOutcome::Loaded {
         operations,
         searched_through,
+        ..
     }) = outcome
     else {
         panic!("{outcome:?}");

@@ -1,0 +1,40 @@
+//! The expired operations that the request of a read or watch lets it pass over.
+
+use raftlog_history::reader::ExpiredReadPolicy;
+use raftlog_history::subjects::SubjectFilter;
+use raftlog_proto::v1::{ReadRequest, WatchRequest};
+use raftlog_raft::ids::OperationIndex;
+use tonic::Status;
+
+use super::wire;
+
+pub(super) fn policy_of_read(read: &ReadRequest, filter: Option<&SubjectFilter>) -> ExpiredReadPolicy {
+    let is_from_beginning = read.from_index <= 1 && read.since_micros == 0 && read.expired_through.is_none();
+    if read.skip_expired {
+        ExpiredReadPolicy::SkipAll
+    } else if filter.is_some() && (is_from_beginning || read.last > 0) {
+        ExpiredReadPolicy::SkipInitial
+    } else {
+        ExpiredReadPolicy::SkipThrough(OperationIndex(read.expired_through()))
+    }
+}
+
+pub(super) fn policy_of_watch(
+    watch: &WatchRequest,
+    filter: Option<&SubjectFilter>,
+) -> Result<ExpiredReadPolicy, Status> {
+    if watch.with_holes && filter.is_some() {
+        return Err(wire::invalid("give with_holes or a filter, not both"));
+    }
+    let is_continued = !watch.resume_token.is_empty() || watch.expired_through.is_some();
+    let is_from_beginning = watch.from_index <= 1 && watch.since_micros == 0 && !is_continued;
+    Ok(if watch.with_holes {
+        ExpiredReadPolicy::ReturnHoles
+    } else if watch.skip_expired {
+        ExpiredReadPolicy::SkipAll
+    } else if filter.is_some() && is_from_beginning {
+        ExpiredReadPolicy::SkipInitial
+    } else {
+        ExpiredReadPolicy::SkipThrough(OperationIndex(watch.expired_through()))
+    })
+}
