@@ -205,13 +205,20 @@ impl SimConsumerClients {
         errands
     }
 
+    /// In limited runs, workers hang and extend more often, so that some extend a lease whose slot is taken.
+    fn outlasts_slot(&mut self) -> bool {
+        self.scenario == ConsumerSimScenario::Limited && self.goes_wrong(3)
+    }
+
     fn acknowledge(&mut self, at: usize, coverage: &mut SimCoverage) -> Option<SimConsumerCall> {
         let is_due = |held: &mut SimWorkerLease| self.is_fault_free || held.respond_at <= self.now;
         let due: Vec<_> = self.pools[at].held.extract_if(.., is_due).collect();
         let mut acks = Vec::new();
         let mut leases = Vec::new();
         for mut held in due {
-            let action = if self.goes_wrong(self.fail_one_in) {
+            let action = if self.outlasts_slot() {
+                LeaseAction::Extend
+            } else if self.goes_wrong(self.fail_one_in) {
                 use LeaseAction::{Extend, Nack, Park, Release};
                 self.one_of(&[Nack, Nack, Nack, Release, Release, Extend, Extend, Park])
             } else {
@@ -233,6 +240,7 @@ impl SimConsumerClients {
                 done_through,
                 delay_milliseconds: self.one_of(&[None, None, Some(0), Some(700)]),
                 error: error.into(),
+                postpone_milliseconds: None,
             });
             leases.push(held.number);
             if action == LeaseAction::Extend || self.goes_wrong(10) {
@@ -257,7 +265,7 @@ impl SimConsumerClients {
         if self.goes_wrong(30) {
             return coverage.count(CoveragePoint::WorkerCrashed);
         }
-        let takes = if self.goes_wrong(self.fail_one_in * 2) {
+        let takes = if self.outlasts_slot() || self.goes_wrong(self.fail_one_in * 2) {
             6_000
         } else {
             200

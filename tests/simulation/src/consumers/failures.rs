@@ -6,7 +6,7 @@ use raftlog_consumers::stored::StoredQueueRow;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::SimClockReading;
-use super::lease::{ConsumerLeaseFailureCategory, ConsumerLeaseModel};
+use super::lease::{ConsumerLeaseFailureCategory, ConsumerLeaseModel, LeaseAttemptCounts};
 use crate::violation::{InvariantResult, check_invariant};
 
 /// A queue is a suspect, which may have a poison message, after this many expiries in a row.
@@ -23,12 +23,14 @@ pub(super) enum ConsumerLeaseFailureCause {
     Reported,
 }
 
-/// The delay of a nack.
+/// The delay of a nack or a postponement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NackDelay {
     pub(super) until: MonotonicTime,
     /// The end of the delay in log time, if it has to be stored.
     stored_until: Option<UnixMicros>,
+    /// After a postponement: the counts of the next lease, if they are known.
+    pub(super) next_counts: Option<LeaseAttemptCounts>,
 }
 
 impl NackDelay {
@@ -37,6 +39,7 @@ impl NackDelay {
         Self {
             until: moment.now + delay,
             stored_until: log_time.map(|time| time + delay),
+            next_counts: None,
         }
     }
 }
@@ -62,6 +65,10 @@ impl ConsumerQueueFailureModel {
         let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| NackDelay {
             until: moment.now + (wait.until - log_time),
             stored_until: Some(wait.until),
+            next_counts: (wait.postponements > 0).then_some(LeaseAttemptCounts {
+                attempt: row.attempts + 1,
+                postponements: wait.postponements,
+            }),
         });
         Self {
             expiries: row.wait.map_or(0, |wait| wait.expiries.into()),
@@ -95,6 +102,7 @@ impl ConsumerQueueFailureModel {
         lease: &mut ConsumerLeaseModel,
         max_attempts: u32,
     ) {
+        lease.counts = None;
         let is_new = lease.counted == ConsumerLeaseFailureCategory::Nothing;
         let is_fault = failure != ConsumerLeaseFailureCause::Expired
             || (is_new && (self.is_suspect() || !lease.is_named()));
@@ -114,6 +122,21 @@ impl ConsumerQueueFailureModel {
             self.expiries += 1;
         }
         self.may_be_parked |= max_attempts > 0 && self.faults + self.earlier_faults >= max_attempts;
+    }
+
+    /// Records a postponement, which its worker has survived, and which is no failure.
+    pub(super) fn postpone(&mut self, moment: SimClockReading, delay: Duration, lease: &ConsumerLeaseModel) {
+        if !self.is_suspect() {
+            self.expiries = 0;
+        }
+        self.wait = Some(NackDelay {
+            until: moment.now + delay,
+            stored_until: moment.log_time.map(|time| time + delay),
+            next_counts: lease.counts.map(|counts| LeaseAttemptCounts {
+                postponements: counts.postponements + 1,
+                ..counts
+            }),
+        });
     }
 
     /// Records a retry of a queue that is not parked.

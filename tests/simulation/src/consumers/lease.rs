@@ -25,6 +25,20 @@ pub(super) enum ConsumerLeaseFailureCategory {
     Fault,
 }
 
+/// The counts that a lease tells its worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LeaseAttemptCounts {
+    pub(super) attempt: u32,
+    pub(super) postponements: u32,
+}
+
+impl LeaseAttemptCounts {
+    pub(super) const FIRST: Self = Self {
+        attempt: 1,
+        postponements: 0,
+    };
+}
+
 #[derive(Debug)]
 pub(super) struct ConsumerLeaseModel {
     /// Unique in a run, whatever the token is.
@@ -49,6 +63,8 @@ pub(super) struct ConsumerLeaseModel {
     /// An erasure has affected the lease, so its failure may not count, and its token may end with it.
     pub(super) may_be_erased: bool,
     pub(super) counted: ConsumerLeaseFailureCategory,
+    /// `None` if the lease was inherited or has failed.
+    pub(super) counts: Option<LeaseAttemptCounts>,
 }
 
 impl ConsumerLeaseModel {
@@ -58,6 +74,10 @@ impl ConsumerLeaseModel {
             token: lease.token.clone(),
             worker: pull.worker.clone(),
             pull: pull.number,
+            counts: Some(LeaseAttemptCounts {
+                attempt: lease.attempt,
+                postponements: lease.postponements,
+            }),
             ..Self::new(now, number, operations.collect())
         }
     }
@@ -87,6 +107,7 @@ impl ConsumerLeaseModel {
             may_be_outdated: false,
             may_be_erased: false,
             counted: ConsumerLeaseFailureCategory::Nothing,
+            counts: None,
         }
     }
 

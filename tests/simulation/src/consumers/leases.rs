@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftlog_consumers::stored::StoredConsumer;
+use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_time::MonotonicTime;
 
 use super::clients::LEASE_TIMEOUT;
 use super::failures::{ConsumerLeaseFailureCause, ConsumerQueueFailureModel, NackDelay};
-use super::lease::{ConsumerLeaseFailureCategory, ConsumerLeaseModel, ConsumerLeaseModelState};
+use super::lease::{
+    ConsumerLeaseFailureCategory, ConsumerLeaseModel, ConsumerLeaseModelState, LeaseAttemptCounts,
+};
+use super::limits::RateCreditModel;
 use super::progress::ConsumerProgressModel;
 use super::{ConsumerSimWorld, SimClockReading, SubjectIndexModel};
 use crate::coverage::{CoveragePoint, SimCoverage};
@@ -21,6 +25,9 @@ pub(super) struct ConsumerRetryPolicyModel {
     max_attempts: u32,
     /// 0 if there is none.
     attempt_timeout_milliseconds: u64,
+    /// 0 if there is no limit.
+    max_leases: u32,
+    max_rate: Option<OperationRate>,
 }
 
 impl ConsumerRetryPolicyModel {
@@ -30,6 +37,11 @@ impl ConsumerRetryPolicyModel {
         Self {
             max_attempts: given.max_attempts.unwrap_or(self.max_attempts),
             attempt_timeout_milliseconds: attempt_timeout.unwrap_or(self.attempt_timeout_milliseconds),
+            max_leases: given.max_leases.unwrap_or(self.max_leases),
+            max_rate: given
+                .max_rate
+                .as_deref()
+                .map_or(self.max_rate, OperationRate::limit_of),
         }
     }
 
@@ -51,6 +63,7 @@ struct WorkerQueueExclusionModel {
 #[derive(Debug, Default)]
 pub(super) struct ConsumerLeaseTableModel {
     pub(super) policy: ConsumerRetryPolicyModel,
+    credit: RateCreditModel,
     /// The last lease of each queue, unless its worker or a command has ended it.
     by_queue: BTreeMap<String, ConsumerLeaseModel>,
     /// The numbers of the leases that were acknowledged.
@@ -68,6 +81,14 @@ impl ConsumerLeaseTableModel {
         }
     }
 
+    /// Forgets all leases and failures. The rate goes on.
+    pub(super) fn reset(&mut self) {
+        *self = Self {
+            credit: self.credit,
+            ..Self::new(self.policy)
+        };
+    }
+
     /// The leases and failures that a new leader has to continue from a table that was checked.
     pub(super) fn of(
         moment: SimClockReading,
@@ -76,6 +97,7 @@ impl ConsumerLeaseTableModel {
         world: &mut ConsumerSimWorld,
     ) -> Self {
         let mut leases = Self::new(ConsumerRetryPolicyModel::default().with(&stored.settings.to_wire()));
+        leases.credit = RateCreditModel::empty(moment.now, leases.policy.max_rate);
         for (queue, row) in &stored.rows {
             let mut failures = ConsumerQueueFailureModel::of(moment, row);
             // With the order `log`, the failure of an operation outside the filter is forgotten.
@@ -115,6 +137,20 @@ impl ConsumerLeaseTableModel {
         self.by_queue.get(queue).is_some_and(ConsumerLeaseModel::may_run)
     }
 
+    /// Whether the leases that meet a condition take all slots.
+    fn is_full(&self, takes_slot: fn(&ConsumerLeaseModel) -> bool) -> bool {
+        let slots = self.policy.max_leases as usize;
+        slots > 0 && self.all().filter(|lease| takes_slot(lease)).count() >= slots
+    }
+
+    fn check_slot(&self) -> InvariantResult {
+        check_invariant(
+            !self.is_full(ConsumerLeaseModel::runs),
+            "no lease begins beyond max_leases",
+            || format!("{:?} with {:?}", self.by_queue, self.policy),
+        )
+    }
+
     fn is_suspect(&self, queue: &str) -> bool {
         self.failures
             .get(queue)
@@ -141,6 +177,14 @@ impl ConsumerLeaseTableModel {
         let mut last_attempt = None;
         for (queue, mut lease) in leases {
             self.check_issue(now, &queue, &lease)?;
+            self.check_slot()?;
+            self.credit.spend(lease.operations.len())?;
+            if self.policy.max_rate.is_some() {
+                coverage.count(CoveragePoint::LeasedAtRate);
+            }
+            if lease.counts.is_some_and(|counts| counts.postponements > 0) {
+                coverage.count(CoveragePoint::LeasedAfterPostponement);
+            }
             if let Some(failures) = self.failures.get_mut(&queue) {
                 failures.wait = None;
                 failures.may_be_parked = false;
@@ -183,6 +227,12 @@ impl ConsumerLeaseTableModel {
             "a wait does not end early",
             || format!("'{queue}' has {wait:?}"),
         )?;
+        let expected = wait.and_then(|wait| wait.next_counts);
+        check_invariant(
+            expected.is_none() || expected == lease.counts,
+            "a postponement is counted, and not as an attempt",
+            || format!("'{queue}' has {lease:?} instead of {expected:?}"),
+        )?;
         if !lease.is_named() || !self.is_suspect(queue) {
             return Ok(());
         }
@@ -192,8 +242,9 @@ impl ConsumerLeaseTableModel {
         })
     }
 
-    /// Ends the leases whose time has passed.
+    /// Ends the leases whose time has passed, and adds the credit of that time.
     pub(super) fn expire(&mut self, now: MonotonicTime) {
+        self.credit.advance(now, self.policy.max_rate);
         for (queue, lease) in &mut self.by_queue {
             if !lease.runs() || now < lease.until {
                 continue;
@@ -252,6 +303,14 @@ impl ConsumerLeaseTableModel {
                 && !lease.operations.iter().any(is_done)
                 && self.policy.has_timed_out(moment.now, lease)
         });
+        let revives = action == LeaseAction::Extend
+            && !times_out
+            && current.as_ref().is_some_and(|(_, lease)| !lease.runs());
+        if revives && is_lost && self.is_full(ConsumerLeaseModel::may_run) {
+            world.coverage.count(CoveragePoint::ExtensionWithoutSlot);
+            self.by_queue.extend(current);
+            return Ok(());
+        }
         let acknowledges =
             action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
         let is_right = match &current {
@@ -278,6 +337,9 @@ impl ConsumerLeaseTableModel {
         if !lease.runs() {
             world.coverage.count(CoveragePoint::LateTokenWorked);
         }
+        if revives && !lease.may_run() {
+            self.check_slot()?;
+        }
         let last_done = lease.operations.extract_if(.., |index| is_done(index)).last();
         if let Some(last_done) = last_done {
             // With the order `log`, a wider filter does not apply among the operations of a lease that began before it.
@@ -286,6 +348,7 @@ impl ConsumerLeaseTableModel {
             self.failures.remove(&queue);
             lease.counted = ConsumerLeaseFailureCategory::Nothing;
             lease.progress_at = moment.now;
+            lease.counts = Some(LeaseAttemptCounts::FIRST);
         }
         let is_finished = last_done.is_some() && lease.operations.is_empty();
         match action {
@@ -305,7 +368,7 @@ impl ConsumerLeaseTableModel {
         Ok(())
     }
 
-    /// Records a nack, or the parking of a queue.
+    /// Records a nack, a postponement, or the parking of a queue.
     fn report(
         &mut self,
         moment: SimClockReading,
@@ -316,6 +379,11 @@ impl ConsumerLeaseTableModel {
     ) {
         let failures = self.failures.entry(queue).or_default();
         if let Some(next) = lease.operations.first().copied() {
+            if let Some(delay) = ack.postpone_milliseconds {
+                failures.postpone(moment, Duration::from_millis(delay), &lease);
+                failures.wait.take_if(|_| !progress.matches(log.of(next)));
+                return;
+            }
             failures.count(
                 moment.now,
                 ConsumerLeaseFailureCause::Reported,

@@ -6,8 +6,8 @@ use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_start::At;
 use rand::RngExt as _;
 
-use super::ConsumerSimWorld;
 use super::clients::{SimConsumerCall, settings_of};
+use super::{ConsumerSimWorld, limits};
 
 pub(super) const DELAYS_MILLISECONDS: [u64; 4] = [0, 300, 2_000, 10_000];
 
@@ -18,6 +18,8 @@ pub(super) enum ConsumerSimScenario {
     Plain,
     /// The owner also makes the calls of this module, and versions of the service may have a delay.
     Managed,
+    /// Like `Plain`, with [limits and postponements](super::limits).
+    Limited,
 }
 
 /// Returns at most one call for each consumer.
@@ -37,6 +39,9 @@ pub(super) fn turn(core: &ConsumerCore, world: &mut ConsumerSimWorld) -> Vec<Sim
 
 fn next_request(name: String, stored: &StoredConsumer, world: &mut ConsumerSimWorld) -> Option<Request> {
     let clients = &mut world.clients;
+    if clients.scenario == ConsumerSimScenario::Limited {
+        return limits::next_request(name, stored, clients);
+    }
     if stored.settings.is_paused() && (clients.is_fault_free || clients.goes_wrong(20)) {
         return Some(Request::Resume(v1::ResumeConsumerRequest { name }));
     }

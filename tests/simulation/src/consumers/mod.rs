@@ -19,6 +19,7 @@ mod failures;
 mod filters;
 mod lease;
 mod leases;
+mod limits;
 mod management;
 mod model;
 mod progress;
@@ -44,7 +45,7 @@ use clients::{SimConsumerCall, SimConsumerClients};
 use progress::ConsumerProgressModel;
 pub(crate) use server::ConsumerCoreWithOracle;
 use service::SimWorkerDeployment;
-pub use standalone::{run_consumers, run_managed_consumers};
+pub use standalone::{run_consumers, run_limited_consumers, run_managed_consumers};
 use subjects::SubjectIndexModel;
 
 use crate::coverage::{CoveragePoint, SimCoverage};

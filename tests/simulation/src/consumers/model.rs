@@ -52,7 +52,7 @@ impl ConsumerModel {
 
     pub(super) fn reset(&mut self, position: u64, log: &SubjectIndexModel) {
         self.progress.reset(position, log);
-        self.leases = ConsumerLeaseTableModel::new(self.leases.policy);
+        self.leases.reset();
     }
 
     /// Checks that the core, or a checkpoint, agrees with the model.

@@ -393,6 +393,7 @@ impl SimWorkerDeployment {
                     Some(LONG_DELAY_MILLISECONDS),
                 ]),
                 error: "failed".into(),
+                postpone_milliseconds: None,
             });
             leases.push(task.number);
         }

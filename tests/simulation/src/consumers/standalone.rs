@@ -24,7 +24,7 @@ use super::clients::SimConsumerCall;
 use super::management::{self, ConsumerSimScenario};
 use super::service::{SimWorkerDeployment, SimWorkerDeploymentRevision};
 use super::workers::ENTRY_STAYS_FOR;
-use super::{ConsumerCoreWithOracle, ConsumerSimWorld, decode, filters};
+use super::{ConsumerCoreWithOracle, ConsumerSimWorld, decode, filters, limits};
 use crate::coverage::SimCoverage;
 use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
@@ -69,6 +69,11 @@ pub fn run_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, Invar
 /// Like [`run_consumers`], with delays, pauses, redeliveries and queries about subjects.
 pub fn run_managed_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
     run_scenario(seed, ConsumerSimScenario::Managed, prints_story)
+}
+
+/// Like [`run_consumers`], with `max_leases`, `max_rate` and postponements.
+pub fn run_limited_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
+    run_scenario(seed, ConsumerSimScenario::Limited, prints_story)
 }
 
 fn run_scenario(
@@ -156,7 +161,7 @@ impl ConsumerSimRun {
             fault_milliseconds_max: world.clients.one_of(&[3_000, 3_000, 15_000]),
             pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
-            has_log_clock: !world.clients.goes_wrong(3),
+            has_log_clock: !world.clients.goes_wrong(3) || scenario == ConsumerSimScenario::Limited,
             is_stopping: false,
             world,
             now: MonotonicTime(0),
@@ -183,6 +188,10 @@ impl ConsumerSimRun {
 
     fn is_managed(&self) -> bool {
         self.world.clients.scenario == ConsumerSimScenario::Managed
+    }
+
+    fn is_limited(&self) -> bool {
+        self.world.clients.scenario == ConsumerSimScenario::Limited
     }
 
     fn schedule(&mut self, milliseconds_max: u64, event: ConsumerSimEvent) {
@@ -359,7 +368,10 @@ impl ConsumerSimRun {
 
     fn call(&mut self, errands: Vec<SimConsumerCall>) -> InvariantResult {
         let range = [self.first, self.world.log.last()];
-        for errand in errands {
+        for mut errand in errands {
+            if self.is_limited() {
+                limits::postpone_some(&mut errand.request, &mut self.world.clients);
+            }
             self.server.call(self.now, errand, range, &mut self.world)?;
             self.poll()?;
         }
@@ -376,7 +388,7 @@ impl ConsumerSimRun {
                     .clients
                     .turn(self.now, commit, &mut self.world.coverage);
                 self.call(errands)?;
-                if self.is_managed() {
+                if self.is_managed() || self.is_limited() {
                     self.send_management_calls()?;
                 }
             }

@@ -106,6 +106,8 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
         owner: Some("root".into()),
         attempt_timeout_milliseconds: Some(0),
         delay_milliseconds: Some(0),
+        max_leases: Some(0),
+        max_rate: Some("0/s".into()),
         ..filtered(&["a", "b"], &[])
     };
     for settings in [
