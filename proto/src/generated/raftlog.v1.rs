@@ -2667,7 +2667,7 @@ pub struct WatchRequest {
     pub skip_expired: bool,
     #[prost(uint64, optional, tag = "12")]
     pub expired_through: ::core::option::Option<u64>,
-    /// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
+    /// For archivers: send holes in place of expired operations. Not together with a filter.
     #[prost(bool, tag = "13")]
     pub with_holes: bool,
 }
@@ -4032,6 +4032,9 @@ pub struct SubjectProgress {
     pub postponements: u32,
     #[prost(uint64, tag = "10")]
     pub next_attempt_time_micros: u64,
+    /// The last lease has ended with a postponement, or a NACK with a delay and without an error. So attempts and error report no failure.
+    #[prost(bool, tag = "11")]
+    pub deferred: bool,
 }
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ConsumerStatus {
@@ -4136,6 +4139,9 @@ pub struct ConsumerCauses {
     /// The entries of the filter that none of the present workers has declared. Absent if there are none, or no workers.
     #[prost(message, optional, tag = "3")]
     pub unserved: ::core::option::Option<ConsumerFilter>,
+    /// The postponed queue with the lowest index.
+    #[prost(message, optional, tag = "4")]
+    pub oldest_postponed: ::core::option::Option<Queue>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeclareConsumerRequest {

@@ -778,8 +778,10 @@ type SubjectProgress struct {
 	Postponed             bool   `protobuf:"varint,8,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	Postponements         uint32 `protobuf:"varint,9,opt,name=postponements,proto3" json:"postponements,omitempty"`
 	NextAttemptTimeMicros uint64 `protobuf:"varint,10,opt,name=next_attempt_time_micros,json=nextAttemptTimeMicros,proto3" json:"next_attempt_time_micros,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// The last lease has ended with a postponement, or a NACK with a delay and without an error. So attempts and error report no failure.
+	Deferred      bool `protobuf:"varint,11,opt,name=deferred,proto3" json:"deferred,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubjectProgress) Reset() {
@@ -880,6 +882,13 @@ func (x *SubjectProgress) GetNextAttemptTimeMicros() uint64 {
 		return x.NextAttemptTimeMicros
 	}
 	return 0
+}
+
+func (x *SubjectProgress) GetDeferred() bool {
+	if x != nil {
+		return x.Deferred
+	}
+	return false
 }
 
 type ConsumerStatus struct {
@@ -1200,9 +1209,11 @@ type ConsumerCauses struct {
 	// The queue whose lease has run longest.
 	LongestLeased *Queue `protobuf:"bytes,2,opt,name=longest_leased,json=longestLeased,proto3" json:"longest_leased,omitempty"`
 	// The entries of the filter that none of the present workers has declared. Absent if there are none, or no workers.
-	Unserved      *ConsumerFilter `protobuf:"bytes,3,opt,name=unserved,proto3" json:"unserved,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unserved *ConsumerFilter `protobuf:"bytes,3,opt,name=unserved,proto3" json:"unserved,omitempty"`
+	// The postponed queue with the lowest index.
+	OldestPostponed *Queue `protobuf:"bytes,4,opt,name=oldest_postponed,json=oldestPostponed,proto3" json:"oldest_postponed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ConsumerCauses) Reset() {
@@ -1252,6 +1263,13 @@ func (x *ConsumerCauses) GetLongestLeased() *Queue {
 func (x *ConsumerCauses) GetUnserved() *ConsumerFilter {
 	if x != nil {
 		return x.Unserved
+	}
+	return nil
+}
+
+func (x *ConsumerCauses) GetOldestPostponed() *Queue {
+	if x != nil {
+		return x.OldestPostponed
 	}
 	return nil
 }
@@ -3045,7 +3063,7 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x122\n" +
 	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\x122\n" +
 	"\x06causes\x18\x04 \x01(\v2\x1a.raftlog.v1.ConsumerCausesR\x06causes\x121\n" +
-	"\x05queue\x18\x05 \x01(\v2\x1b.raftlog.v1.SubjectProgressR\x05queue\"\xe8\x02\n" +
+	"\x05queue\x18\x05 \x01(\v2\x1b.raftlog.v1.SubjectProgressR\x05queue\"\x84\x03\n" +
 	"\x0fSubjectProgress\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.raftlog.v1.SubjectStateR\x05state\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
@@ -3058,7 +3076,8 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\tpostponed\x18\b \x01(\bR\tpostponed\x12$\n" +
 	"\rpostponements\x18\t \x01(\rR\rpostponements\x127\n" +
 	"\x18next_attempt_time_micros\x18\n" +
-	" \x01(\x04R\x15nextAttemptTimeMicros\"\xe7\n" +
+	" \x01(\x04R\x15nextAttemptTimeMicros\x12\x1a\n" +
+	"\bdeferred\x18\v \x01(\bR\bdeferred\"\xe7\n" +
 	"\n" +
 	"\x0eConsumerStatus\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1d\n" +
@@ -3100,11 +3119,12 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\n" +
 	"_scheduledB\x1f\n" +
 	"\x1d_requested_delay_millisecondsB\x13\n" +
-	"\x11_pending_runnable\"\xbc\x01\n" +
+	"\x11_pending_runnable\"\xfa\x01\n" +
 	"\x0eConsumerCauses\x128\n" +
 	"\x0eoldest_failing\x18\x01 \x01(\v2\x11.raftlog.v1.QueueR\roldestFailing\x128\n" +
 	"\x0elongest_leased\x18\x02 \x01(\v2\x11.raftlog.v1.QueueR\rlongestLeased\x126\n" +
-	"\bunserved\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\bunserved\"\x96\x01\n" +
+	"\bunserved\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\bunserved\x12<\n" +
+	"\x10oldest_postponed\x18\x04 \x01(\v2\x11.raftlog.v1.QueueR\x0foldestPostponed\"\x96\x01\n" +
 	"\x16DeclareConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x12\x16\n" +
@@ -3351,53 +3371,54 @@ var file_raftlog_v1_consumers_proto_depIdxs = []int32{
 	29, // 10: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
 	29, // 11: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
 	7,  // 12: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
-	6,  // 13: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
-	9,  // 14: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 15: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 16: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
-	7,  // 17: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
-	23, // 18: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
-	42, // 19: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
-	25, // 20: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
-	4,  // 21: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
-	5,  // 22: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
-	29, // 23: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
-	5,  // 24: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
-	8,  // 25: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
-	9,  // 26: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 27: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 28: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	13, // 29: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
-	15, // 30: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
-	17, // 31: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
-	19, // 32: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
-	21, // 33: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
-	24, // 34: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
-	27, // 35: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
-	30, // 36: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
-	32, // 37: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
-	34, // 38: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
-	36, // 39: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
-	38, // 40: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
-	40, // 41: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
-	14, // 42: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
-	16, // 43: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
-	18, // 44: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
-	20, // 45: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
-	22, // 46: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
-	26, // 47: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
-	28, // 48: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
-	31, // 49: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
-	33, // 50: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
-	35, // 51: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
-	37, // 52: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
-	39, // 53: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
-	41, // 54: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
-	42, // [42:55] is the sub-list for method output_type
-	29, // [29:42] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	29, // 13: raftlog.v1.ConsumerCauses.oldest_postponed:type_name -> raftlog.v1.Queue
+	6,  // 14: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
+	9,  // 15: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 16: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 17: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
+	7,  // 18: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
+	23, // 19: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
+	42, // 20: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
+	25, // 21: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
+	4,  // 22: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
+	5,  // 23: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
+	29, // 24: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
+	5,  // 25: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
+	8,  // 26: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
+	9,  // 27: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 28: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 29: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	13, // 30: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
+	15, // 31: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
+	17, // 32: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
+	19, // 33: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
+	21, // 34: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
+	24, // 35: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
+	27, // 36: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
+	30, // 37: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
+	32, // 38: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
+	34, // 39: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
+	36, // 40: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
+	38, // 41: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
+	40, // 42: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
+	14, // 43: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
+	16, // 44: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
+	18, // 45: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
+	20, // 46: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
+	22, // 47: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
+	26, // 48: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
+	28, // 49: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
+	31, // 50: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
+	33, // 51: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
+	35, // 52: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
+	37, // 53: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
+	39, // 54: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
+	41, // 55: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
+	43, // [43:56] is the sub-list for method output_type
+	30, // [30:43] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_consumers_proto_init() }

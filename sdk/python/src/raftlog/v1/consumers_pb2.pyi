@@ -406,6 +406,7 @@ class SubjectProgress(_message.Message):
     POSTPONED_FIELD_NUMBER: _builtins.int
     POSTPONEMENTS_FIELD_NUMBER: _builtins.int
     NEXT_ATTEMPT_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    DEFERRED_FIELD_NUMBER: _builtins.int
     state: Global___SubjectState.ValueType
     index: _builtins.int
     """The first operation of the subject that is not done, or 0 if all are."""
@@ -422,6 +423,8 @@ class SubjectProgress(_message.Message):
     """These three mean the same as in Queue."""
     postponements: _builtins.int
     next_attempt_time_micros: _builtins.int
+    deferred: _builtins.bool
+    """The last lease has ended with a postponement, or a NACK with a delay and without an error. So attempts and error report no failure."""
     def __init__(
         self,
         *,
@@ -435,10 +438,11 @@ class SubjectProgress(_message.Message):
         postponed: _builtins.bool = ...,
         postponements: _builtins.int = ...,
         next_attempt_time_micros: _builtins.int = ...,
+        deferred: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "due_time_micros", b"due_time_micros", "error", b"error", "index", b"index", "next_attempt_time_micros", b"next_attempt_time_micros", "out_of_range", b"out_of_range", "postponed", b"postponed", "postponements", b"postponements", "state", b"state", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "deferred", b"deferred", "due_time_micros", b"due_time_micros", "error", b"error", "index", b"index", "next_attempt_time_micros", b"next_attempt_time_micros", "out_of_range", b"out_of_range", "postponed", b"postponed", "postponements", b"postponements", "state", b"state", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -619,6 +623,7 @@ class ConsumerCauses(_message.Message):
     OLDEST_FAILING_FIELD_NUMBER: _builtins.int
     LONGEST_LEASED_FIELD_NUMBER: _builtins.int
     UNSERVED_FIELD_NUMBER: _builtins.int
+    OLDEST_POSTPONED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def oldest_failing(self) -> Global___Queue:
         """The failing queue with the lowest index."""
@@ -631,16 +636,21 @@ class ConsumerCauses(_message.Message):
     def unserved(self) -> Global___ConsumerFilter:
         """The entries of the filter that none of the present workers has declared. Absent if there are none, or no workers."""
 
+    @_builtins.property
+    def oldest_postponed(self) -> Global___Queue:
+        """The postponed queue with the lowest index."""
+
     def __init__(
         self,
         *,
         oldest_failing: Global___Queue | None = ...,
         longest_leased: Global___Queue | None = ...,
         unserved: Global___ConsumerFilter | None = ...,
+        oldest_postponed: Global___Queue | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "unserved", b"unserved"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "oldest_postponed", b"oldest_postponed", "unserved", b"unserved"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "unserved", b"unserved"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "oldest_postponed", b"oldest_postponed", "unserved", b"unserved"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
