@@ -58,6 +58,22 @@ func (l *lease) ageMax() time.Duration {
 	return l.timeout / 10 * cancelAtTenths
 }
 
+// handleAll handles one lease after the other until the worker ends. A new goroutine for each would spend more time on growing its stack
+// than a quick handler takes.
+func (w *worker) handleAll() {
+	hasEnded := false
+	defer func() {
+		// A handler has called runtime.Goexit.
+		if !hasEnded {
+			go w.handleAll()
+		}
+	}()
+	for l := range w.starting {
+		w.handle(l)
+	}
+	hasEnded = true
+}
+
 // handle calls the handler for one operation after the other, and then passes the lease with its acknowledgement to the loop.
 func (w *worker) handle(l *lease) {
 	began := time.Now()

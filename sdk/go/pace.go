@@ -14,6 +14,9 @@ const (
 	// many as its last pull has got.
 	aheadTime   = 4 * time.Millisecond
 	aheadGrowth = 4
+	// With this many leases ahead, pullsPerWindow pulls share them, so that the cluster serves one while the handlers work on the other.
+	overlapAheadMin = 256
+	pullsPerWindow  = 2
 )
 
 // A leaseUse is what a handler has made of a lease.
@@ -64,6 +67,15 @@ func (p *pace) answered(leases int) {
 	if p.isQuick() && !p.isLimited {
 		p.ahead = min(int(aheadTime/p.typical), leases*aheadGrowth, countMax)
 	}
+}
+
+// pullLeases is the most leases that one pull asks for.
+func (p *pace) pullLeases(concurrency int) int {
+	window := concurrency + p.ahead
+	if p.ahead >= overlapAheadMin {
+		return window / pullsPerWindow
+	}
+	return min(window, countMax)
 }
 
 // stalled says that leases have waited for a slot in vain. Handlers that do not end give no other sign of that.

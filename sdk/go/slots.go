@@ -45,10 +45,13 @@ func (s *slots) held(yield func(*lease) bool) {
 // take lets new leases wait for their handlers.
 func (w *worker) take(answer pulled) {
 	now := time.Now()
+	timeout := leaseTimeoutOf(answer.response)
+	// A pointer into the answer would keep the operations of all its leases in memory.
+	sent := answer.sent
 	for _, leased := range answer.response.GetLeases() {
-		l := &lease{leased: leased, timeout: leaseTimeoutOf(answer.response)}
+		l := &lease{leased: leased, timeout: timeout}
 		l.ack.Token = leased.GetToken()
-		l.renewed.Store(&answer.sent)
+		l.renewed.Store(&sent)
 		// The pull may only have waited. But the link may also be slow, or the process was suspended with the answer in its socket.
 		l.isUnconfirmed = l.needsExtension(now)
 		w.isExtensionDue = w.isExtensionDue || l.isUnconfirmed
@@ -98,7 +101,11 @@ func (w *worker) startReady() {
 			delete(w.waiting, subject)
 			w.running[subject] = l
 			l.ctx, l.cancel = context.WithCancelCause(w.handlers)
-			go w.handle(l)
+			w.starting <- l
+			if w.goroutines < len(w.running) {
+				w.goroutines++
+				go w.handleAll()
+			}
 		}
 	}
 }

@@ -34,14 +34,16 @@ type worker struct {
 	pulls *pulls
 	// stopping ends at the stop or at a failure, and handlers when those are cancelled.
 	stopping, handlers context.Context
-	// handled has room for all slots.
-	handled                             chan *lease
+	// These take leases to the goroutines of handlers, and back. Both have room for all slots.
+	starting, handled                   chan *lease
 	outages, failedHandlers, lostLeases logLimit
 
 	// The other fields belong to the goroutine of run.
 
 	slots
 	pace pace
+	// goroutines is the number of those that run handleAll.
+	goroutines int
 	// nextLook is when to ask who leads.
 	nextLook time.Time
 	// These are nil unless the request is in flight.
@@ -71,6 +73,8 @@ func (w *worker) run(ctx context.Context) error {
 	defer cancelHandlers(nil)
 	w.stopping = stopping
 	w.handlers = handlers
+	w.starting = make(chan *lease, w.concurrency)
+	defer close(w.starting)
 	w.handled = make(chan *lease, w.concurrency)
 	w.slots = slots{running: map[string]*lease{}, waiting: map[string]*lease{}}
 	ticker := time.NewTicker(workerTick)
@@ -141,8 +145,11 @@ func (w *worker) run(ctx context.Context) error {
 
 // sendRequests begins the requests that are due, unless one of their kind is in flight.
 func (w *worker) sendRequests(ctx context.Context) {
+	window := w.concurrency + w.pace.ahead
+	leases := w.pace.pullLeases(w.concurrency)
+	canPullAll := w.pulling == nil && w.acknowledging == nil && len(w.running)+len(w.waiting)+leases <= window
 	// Quick leases that wait for a slot will soon share these requests.
-	if len(w.ready) > 0 && !w.isExtensionDue {
+	if len(w.ready) > 0 && !w.isExtensionDue && !canPullAll {
 		return
 	}
 	if w.acknowledging == nil {
@@ -151,7 +158,7 @@ func (w *worker) sendRequests(ctx context.Context) {
 			w.acknowledging = inBackground(func() (*raftlogv1.AcknowledgeResponse, error) { return w.acknowledge(ctx, acks) })
 		}
 	}
-	free := min(w.concurrency+w.pace.ahead-w.taken(), countMax)
+	free := min(window-w.taken(), leases)
 	if w.pulling != nil || free <= 0 || w.stopping.Err() != nil {
 		return
 	}

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"net"
+	"runtime"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -87,6 +88,18 @@ func TestEachAttemptOfAPullHasANewNumber(t *testing.T) {
 		equal(t, node.pulls[at].GetLastAnswered(), lastAnswered)
 		equal(t, node.pulls[at].GetFilter().GetPrefixes()[0], "b")
 	}
+}
+
+func TestHandlerThatEndsItsGoroutineLeavesItsSlotUsable(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	handler := func(_ context.Context, d Delivery) error {
+		if d.Index == 1 {
+			runtime.Goexit()
+		}
+		stop()
+		return nil
+	}
+	equal(t, new(manySubjects).start(t).Consume(ctx, "a", ConsumerSettings{}, handler, WithConcurrency(1)), nil)
 }
 
 func TestLeasesThatWerePulledAheadAreGivenBackWhenHandlersHang(t *testing.T) {
