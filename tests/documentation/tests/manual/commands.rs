@@ -62,12 +62,21 @@ fn commands_of_the_event_store_guide_pass() {
     demo.stop();
 }
 
-/// pip would download the dependencies, so the SDK of the checkout takes the place of the block that installs it.
 #[test_support::test]
 fn commands_of_the_consume_guide_pass() {
+    run_with_python_sdk("docs/guides/consume.md");
+}
+
+#[test_support::test]
+fn commands_of_the_jobs_guide_pass() {
+    requirements::binary("jq");
+    run_with_python_sdk("docs/guides/jobs.md");
+}
+
+/// pip would download the dependencies, so the SDK of the checkout takes the place of the block that installs it.
+fn run_with_python_sdk(page: &str) {
     let python = PythonInterpreter::find().launcher().join("' '");
     let _network = network();
-    let page = "docs/guides/consume.md";
     let mut blocks = checked_blocks(page);
     assert!(blocks[2].contains("pip install"), "{}", blocks[2]);
     blocks[2] = format!("python3() {{ exec '{python}' \"$@\"; }}\n");

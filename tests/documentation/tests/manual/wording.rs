@@ -26,6 +26,7 @@ const SEARCHES: &[(&str, &[&str])] = &[
     ),
     ("guides/event-store", &["event sourcing", "aggregate"]),
     ("guides/http", &["Java", ".NET"]),
+    ("guides/jobs", &["task queue", "throttle", "priority"]),
     ("guides/projection", &["CQRS", "read model"]),
     ("guides/schemas", &["upcast"]),
     ("operating/archive", &["point-in-time"]),
