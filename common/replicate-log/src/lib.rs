@@ -6,6 +6,7 @@
 //!
 //! `encode` creates the message of `raftlog.v1`, and `decode` checks a received message.
 
+pub mod archivers;
 mod consumers;
 mod copied;
 pub mod erasure;

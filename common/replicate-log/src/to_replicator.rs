@@ -35,6 +35,8 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
     },
     /// Committed operations that the node has copied from another member.
     Copied(CopiedOperations),
+    /// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
+    RejectOldArchivers,
     /// Feature level 5 is committed, so a replicator that keeps all operations stores them in chunks. Sent once on each stream.
     SealHistory {
         /// The node keeps all operations. If both do, the replicator promises that; if neither does, its promise ends.
@@ -144,6 +146,7 @@ impl ToReplicator<PackedOperations> {
                 execute_after: execute_after.0,
             }),
             Self::Copied(copied) => Message::Copied(copied.into()),
+            Self::RejectOldArchivers => Message::RejectOldArchivers(true),
             Self::SealHistory { retain_all } => Message::SealHistory(v1::SealHistory { retain_all }),
             Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::Consumers(control) => Message::Consumers(control.encode()),
@@ -203,6 +206,7 @@ impl ToReplicator {
                 execute_after: OperationIndex(leading.execute_after),
             }),
             Message::Copied(copied) => Self::Copied(copied.into()),
+            Message::RejectOldArchivers(_) => Self::RejectOldArchivers,
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
             Message::Parking(parking) => Self::Parking(CommittedParkedOperations::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),

@@ -56,6 +56,7 @@ use crate::http_api::NodeHttpBackend;
 use crate::lifecycle::ShutdownTokens;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::announce::AddressAnnouncer;
+use crate::peers::archiver_reports;
 use crate::peers::connect::PeerDialer;
 use crate::peers::dns_refresh;
 use crate::peers::outbox::PeerOutbox;
@@ -414,6 +415,10 @@ fn start(
             Arc::clone(&shared.divergence_checker).run(DivergenceVerdictFile::in_directory(&config.data_dir)),
         ),
         tokio::spawn(announcer(&shared).run()),
+        tokio::spawn(archiver_reports::run(
+            shared.core.clone(),
+            shared.addresses.dialer.clone(),
+        )),
         tokio::spawn(dns_refresh::run(
             shared.core.clone(),
             Arc::clone(&shared.addresses),

@@ -581,7 +581,9 @@ impl ReplicatorCore {
                 query,
             }),
             // The driver handles these itself.
-            ToReplicator::ResultsWanted { .. } | ToReplicator::Consumers(_) => {}
+            ToReplicator::ResultsWanted { .. }
+            | ToReplicator::Consumers(_)
+            | ToReplicator::RejectOldArchivers => {}
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
             ToReplicator::Copied(copied) => {
                 let operations = copied

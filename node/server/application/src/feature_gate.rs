@@ -13,7 +13,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::Submission;
-use crate::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
+use crate::table::ReplicatedKvTableDelta;
 
 /// A daily archiver keeps the gate closed, even if it misses a run.
 pub const OLD_ARCHIVER_HOLD: Duration = Duration::from_hours(48);
@@ -159,12 +159,12 @@ impl Submission {
 }
 
 impl ReplicatedKvTableDelta {
-    /// Whether these changes store something that an old archiver does not know. `changed` is the table after them.
-    pub fn uses_gated_feature(&self, changed: &ReplicatedKvTable) -> bool {
+    /// Whether these changes store something that an old archiver does not know. Rows of the pool have a key of their own.
+    pub fn uses_gated_feature(&self) -> bool {
         self.0.iter().any(|change| {
             let stored = change.values.iter().filter(|(_, value)| value.is_some());
             let mut kinds = stored.filter_map(|(key, _)| key.first());
-            kinds.any(|kind| !UNGATED_KEYS.contains(kind)) || changed.exceeds_share(&change.name)
+            kinds.any(|kind| !UNGATED_KEYS.contains(kind))
         })
     }
 }

@@ -4,10 +4,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_process::clock;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::{self, raft_server::Raft};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, Term};
+use raftlog_replicate_log::archivers;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -350,6 +352,19 @@ impl Raft for RaftService {
             .query_for_member(&query, timeout)
             .await
             .map(Response::new)
+    }
+
+    async fn report_archiver(
+        &self,
+        request: Request<v1::ReportArchiverRequest>,
+    ) -> Result<Response<v1::ReportArchiverResponse>, Status> {
+        let request = request.into_inner();
+        self.check_listed(request.header.as_ref())?;
+        if let Some(call) = &request.call {
+            let call = archivers::decode(clock::now(), call);
+            self.core.input(NodeInput::ArchiverCalled(call)).await;
+        }
+        Ok(Response::new(v1::ReportArchiverResponse {}))
     }
 
     async fn announce_addresses(

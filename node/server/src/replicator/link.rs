@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_net::dns::DialedChannel;
+use raftlog_process::clock;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
@@ -11,6 +12,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
 use raftlog_replicate_log::relayed::REJECTS_ERASURE;
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, FromReplicator, NodeHandshake, OperationResult, PROTOCOL_VERSION, unpack_feed,
@@ -159,6 +161,7 @@ impl ReplicatorConnectionTask {
             return ReplicatorDisconnectReason::Broken("the stream ended".into());
         }
         let mut request = Request::new(ReceiverStream::new(outgoing));
+        request.metadata_mut().insert(ACCEPTS_ARCHIVER_CALLS, 1.into());
         if !self.config.allow_erasure {
             request.metadata_mut().insert(REJECTS_ERASURE, 1.into());
         }
@@ -280,6 +283,11 @@ impl ReplicatorConnectionTask {
     ) -> anyhow::Result<Option<oneshot::Receiver<()>>> {
         if let Some(ReplicatorMessage::History(request)) = response.message {
             self.history.handle_request(request);
+            return Ok(None);
+        }
+        if let Some(ReplicatorMessage::ArchiverCall(call)) = &response.message {
+            let call = archivers::decode(clock::now(), call);
+            self.core.input(NodeInput::ArchiverCalled(call)).await;
             return Ok(None);
         }
         let message = FromReplicator::decode(response)?;

@@ -580,6 +580,7 @@ impl SimCluster {
             ToReplicator::Feed { .. }
             | ToReplicator::Copied(_)
             | ToReplicator::SealHistory { .. }
+            | ToReplicator::RejectOldArchivers
             | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }
             | ToReplicator::ReadIndexResponse { .. }

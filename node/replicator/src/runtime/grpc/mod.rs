@@ -1,5 +1,6 @@
 //! The gRPC services and servers.
 
+mod archivers;
 mod contact;
 mod erasure;
 mod expired_reads;

@@ -25,6 +25,7 @@
 //! A watch without `until_current` ends with `UNAVAILABLE` when it waits at a replicator that has lost contact with
 //! the cluster ([`super::contact`]).
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,6 +58,7 @@ use tonic::body::Body;
 use tonic::{Code, Request, Response, Status};
 
 use crate::core::ReadIndexError;
+use crate::runtime::grpc::archivers::ArchiverWatch;
 use crate::runtime::grpc::contact::LeaderContactMonitor;
 use crate::runtime::grpc::sending::{ReadStreamOptions, ReadStreamSpawner};
 use crate::runtime::grpc::watchers::WatcherRegistry;
@@ -152,6 +154,27 @@ impl OperationLogService {
         outcome.into_body(Arc::clone(slot), reader.copies()).await
     }
 
+    /// `None` unless the watch is that of an archiver. A watch with a filter archives nothing, so a client that may read only some prefixes
+    /// has no say in the gate.
+    fn admit_archiver(
+        &self,
+        request: &Request<WatchRequest>,
+        peer: Option<SocketAddr>,
+    ) -> Result<Option<Box<ArchiverWatch>>, Status> {
+        let watch = request.get_ref();
+        if !(watch.archiver && watch.subjects.is_empty() && watch.subject_prefixes.is_empty()) {
+            return Ok(None);
+        }
+        let is_relayed = request.extensions().get::<AuthorizedReadScope>().is_some();
+        let archivers = &self.spawner.watchers.archivers;
+        let admitted = archivers.admit(
+            &self.handle,
+            watch.feature_level_max,
+            peer.filter(|_| !is_relayed),
+        )?;
+        Ok(Some(Box::new(admitted)))
+    }
+
     /// Keeps a lagging member from beginning a watch with erased data. Returns whether the watch has yet to wait for a leader: at the end
     /// of the log it is not rejected, so that its client outlasts an outage.
     async fn check_erasures(&self, watch: &WatchRequest, from: OperationIndex) -> Result<bool, Status> {
@@ -219,6 +242,7 @@ impl OperationLog for OperationLogService {
             client.check(&it.subjects, &it.subject_prefixes)
         })?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
+        let archiver = self.admit_archiver(&request, peer)?;
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         let filter = filter(&request.subjects, &request.subject_prefixes)?;
@@ -256,6 +280,7 @@ impl OperationLog for OperationLogService {
         let cursor = cursor.guarded(guard).await?;
         let call = ReadStreamOptions {
             awaits_leader,
+            archiver,
             watch: Some(watchers.watch(peer, from)),
             token,
             is_unchecked,

@@ -9,6 +9,7 @@ use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_executors::AwaitedExecutionResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
+use raftlog_process::clock;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
@@ -22,6 +23,7 @@ use raftlog_proto::v1::{
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
 use raftlog_replicate_log::history_requests::{
     AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
 };
@@ -37,6 +39,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::runtime::grpc::archivers::ArchiverRegistry;
 use crate::runtime::grpc::reports::ReplicatorProgressStream;
 use crate::runtime::grpc::shared::ReplicatorGrpcState;
 use crate::runtime::grpc::{erasure, lookups, parked, relayed, wire};
@@ -138,7 +141,8 @@ impl Replicator for ReplicatorService {
         };
         tokio::spawn(listen(
             self.shared.handle.clone(),
-            request.into_inner(),
+            self.shared.watchers.archivers.clone(),
+            request,
             to_node,
             permit,
         ));
@@ -328,10 +332,13 @@ impl Replicator for ReplicatorService {
 /// Passes on the node's messages until the node or the core ends the stream.
 async fn listen(
     handle: ReplicatorCoreHandle,
-    mut incoming: Streaming<ReplicateLogRequest>,
+    registry: ArchiverRegistry,
+    request: Request<Streaming<ReplicateLogRequest>>,
     mut to_node: OutboundNodeChannels,
     _permit: OwnedSemaphorePermit,
 ) {
+    let accepts_calls = request.metadata().contains_key(ACCEPTS_ARCHIVER_CALLS);
+    let mut incoming = request.into_inner();
     let done = to_node.done.clone();
     let end = to_node.messages.clone();
     let hello = match timeout(HELLO_MAX, receive_hello(&mut incoming)).await {
@@ -339,6 +346,7 @@ async fn listen(
         Ok(Err(rejected)) => return drop(end.try_send(Err(rejected))),
         Err(_) => return drop(end.try_send(Err(wire::invalid("no hello came in time")))),
     };
+    let cluster = hello.cluster_id;
     let stream = handle.next_stream();
     to_node.knows_executors = hello.supports_executors();
     to_node.knows_leaders = hello.sends_leadership();
@@ -350,9 +358,20 @@ async fn listen(
     if handle.request(open).await.is_err() {
         return drop(end.try_send(Err(wire::stopping())));
     }
+    let mut calls = registry.calls();
+    // The node's first message shows that both sides have accepted the stream.
+    let mut is_paired = false;
     loop {
         let message = tokio::select! {
             message = incoming.next() => message,
+            // The core needs the other half of the queue.
+            Ok(()) = calls.changed(), if accepts_calls && is_paired && end.capacity() > MESSAGES_MAX / 2 => {
+                if let Some(call) = &*calls.borrow_and_update() {
+                    let message = Some(ResponseMessage::ArchiverCall(archivers::encode(clock::now(), call)));
+                    let _ = end.try_send(Ok(ReplicateLogResponse { message }));
+                }
+                continue;
+            }
             () = done.cancelled() => return,
         };
         // A broken connection gets no response.
@@ -370,6 +389,11 @@ async fn listen(
                 break;
             }
         };
+        is_paired = true;
+        if matches!(message, ToReplicator::RejectOldArchivers) {
+            registry.reject_old_archivers(cluster);
+            continue;
+        }
         let taken = tokio::select! {
             taken = handle.forward(InboundNodeMessage { stream, message }) => taken,
             () = done.cancelled() => return,

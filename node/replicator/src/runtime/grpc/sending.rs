@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
+use crate::runtime::grpc::archivers::ArchiverWatch;
 use crate::runtime::grpc::contact::LeaderContactMonitor;
 use crate::runtime::grpc::message::OutgoingReadMessage;
 use crate::runtime::grpc::watchers::{WatchRegistration, WatcherRegistry};
@@ -43,6 +44,8 @@ pub(super) struct ReadStreamSpawner {
 pub(super) struct ReadStreamOptions {
     /// Absent for a read.
     pub(super) watch: Option<WatchRegistration>,
+    /// Present for the watch of an archiver.
+    pub(super) archiver: Option<Box<ArchiverWatch>>,
     /// The token that continues after the operations that were sent, once it is known.
     pub(super) token: Option<ParsedResumeToken>,
     /// The operation of the client's token is not known to be in this log yet.
@@ -139,7 +142,11 @@ impl ReadStreamTask {
         loop {
             self.last_erasure = *self.spawner.reader.log().last_erasure().borrow();
             self.expiry_generation = self.spawner.reader.expiry_generation();
-            let step = self.cursor.step().await?;
+            let step = self.cursor.step().await;
+            if let Some(archiver) = &mut self.options.archiver {
+                archiver.check()?;
+            }
+            let step = step?;
             if let Some(watch) = &self.options.watch {
                 match &step {
                     ReadCursorOutcome::Found(batch) => watch.set_next(batch.span.first),

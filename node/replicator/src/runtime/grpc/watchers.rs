@@ -17,6 +17,8 @@ use raftlog_raft::ids::OperationIndex;
 use serde::Serialize;
 use tonic::{Code, Status};
 
+use super::archivers::ArchiverRegistry;
+
 /// Maximum number of watches in `/status`. Those that lag furthest behind come first.
 const LISTED_MAX: usize = 20;
 /// Stored in place of the next operation while a watch waits for a match. No operation has this index, and an atomic cannot hold an `Option`.
@@ -31,6 +33,7 @@ pub(in crate::runtime) struct WatcherRegistry {
     /// The common slots are those of `--watchers-max`.
     slots: Arc<StreamLimiter>,
     watches: Arc<Mutex<ActiveWatchTable>>,
+    pub(super) archivers: ArchiverRegistry,
     metrics: WatcherMetrics,
 }
 
@@ -101,6 +104,7 @@ impl WatcherRegistry {
             max,
             slots: StreamLimiter::new(max, port_connections_max, &metrics.connected, &metrics.refused),
             watches: Arc::default(),
+            archivers: ArchiverRegistry::default(),
             metrics,
         }
     }

@@ -443,7 +443,7 @@ impl ReplicatedState {
         undo
     }
 
-    /// Records the first use of a feature of level 6, and the calls of archivers until then. The payload is already applied.
+    /// Records the first use of a feature of level 6, and the calls of archivers until then.
     fn update_gate(&mut self, payload: &Payload) {
         if self.feature_level < FeatureLevel::EXPIRY || self.feature_gate == FeatureGateState::Used {
             return;
@@ -451,7 +451,7 @@ impl ReplicatedState {
         if let Payload::ArchiverCall(call) = payload {
             self.feature_gate = FeatureGateState::Called(*call);
         } else if payload.submission().is_some_and(Submission::uses_gated_feature)
-            || matches!(payload, Payload::ConsumerCheckpoint(changes) if changes.uses_gated_feature(&self.table))
+            || matches!(payload, Payload::ConsumerCheckpoint(changes) if changes.uses_gated_feature())
         {
             self.feature_gate = FeatureGateState::Used;
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::RaftReplica;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
@@ -42,6 +43,8 @@ pub(super) struct ReplicatorConnectionState {
     retroactive_outputs: ReplayEmittedOutputDetector,
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
+    /// The replicator on this stream was sent [`ToReplicator::RejectOldArchivers`].
+    rejects_old_archivers: bool,
     /// When the next execution mark may be appended.
     pub(super) next_mark: MonotonicTime,
     /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `NodeInput::Tick`.
@@ -62,6 +65,7 @@ impl ReplicatorConnectionState {
             machine: StateMachineMonitor::default(),
             retroactive_outputs: ReplayEmittedOutputDetector::default(),
             has_saved_state: false,
+            rejects_old_archivers: false,
             next_mark: MonotonicTime::default(),
             next_tick: MonotonicTime::NEVER,
             reconnect_deadline: MonotonicTime::NEVER,
@@ -84,6 +88,17 @@ impl ReplicatorConnectionState {
     /// Takes the response of consensus to a read. Returns its output, unless the read is that of a query.
     pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<NodeOutput> {
         self.reads.read_ready(id, index)
+    }
+
+    /// This has to precede the feed, so that the watch of an old archiver ends before any operation after the first use of level 6.
+    fn reject_old_archivers_when_due(&mut self, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
+        if !self.rejects_old_archivers
+            && raft.log().state().rejects_old_archivers()
+            && self.feed.replicator_level() >= Some(FeatureLevel::EXPIRY)
+        {
+            self.rejects_old_archivers = true;
+            outputs.push(NodeOutput::Replicator(ToReplicator::RejectOldArchivers));
+        }
     }
 
     /// Whether a client reads at the replicator, which does not know yet that the read index is committed.
@@ -150,6 +165,7 @@ impl JoinedNodeCore {
         match event {
             ReplicatorStreamEvent::Opened => {
                 self.replicator.feed.opened();
+                self.replicator.rejects_old_archivers = false;
                 self.replicator.epochs.stream_ended();
                 self.replicator.output_fetcher.stream_opened();
             }
@@ -267,6 +283,7 @@ impl JoinedNodeCore {
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) -> bool {
+        self.replicator.reject_old_archivers_when_due(&self.raft, outputs);
         let awaited = self.transfers.deferred_install.as_ref();
         let view = ReplicatorSenderContext {
             history: &ReplicatorSenderHistoryContext {

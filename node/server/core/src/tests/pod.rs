@@ -152,6 +152,7 @@ impl MockReplicator {
             }
             // This replicator makes no promise, so the node keeps its whole log.
             ToReplicator::SealHistory { .. }
+            | ToReplicator::RejectOldArchivers
             | ToReplicator::ReadIndexResponse { .. }
             | ToReplicator::Query { .. }
             | ToReplicator::ResultsWanted { .. }

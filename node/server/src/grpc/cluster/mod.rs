@@ -1,5 +1,6 @@
 //! The service Cluster: for raftctl, the operator, and nodes that form a cluster.
 
+mod archivers;
 mod caught_up;
 pub(crate) mod download;
 mod export;
@@ -269,7 +270,10 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::ExportConsumersRequest>,
     ) -> Result<Response<v1::ExportConsumersResponse>, Status> {
-        self.export(request.get_ref()).await.map(Response::new)
+        let page = self.export(request.get_ref()).await;
+        // The check comes second, so that it covers the table of that page.
+        self.admit_archiver(&request).await?;
+        page.map(Response::new)
     }
 
     async fn take_snapshot(
