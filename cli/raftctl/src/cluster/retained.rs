@@ -1,6 +1,7 @@
 //! Reads that fall back to the operations that retention has kept.
 
 use raftlog_client::Error;
+use raftlog_proto::reason;
 
 /// Retention may drop more while a read starts again at the first index that was kept.
 const RESTARTS_MAX: usize = 3;
@@ -18,4 +19,9 @@ where
         }
     }
     Ok((read(kept_from.unwrap_or(from)).await?, kept_from))
+}
+
+/// Whether a read has failed at expired operations.
+pub(crate) fn is_expired(error: &Error) -> bool {
+    matches!(error, Error::Refused { reason, .. } if reason == reason::OUT_OF_RANGE)
 }

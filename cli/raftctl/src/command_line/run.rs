@@ -10,7 +10,7 @@ use crate::{
     command_line::usage,
     commands::{
         RaftctlArgs, RaftctlCommand, archive, bench, cert, client, completions, consumer, context, deliver,
-        demo, dev, erase, executor, explain, feature_level, get, health, history, import,
+        demo, dev, erase, executor, expiry, explain, feature_level, get, health, history, import,
         leader::{self, LeaderCommand},
         member, parked, query,
         snapshot::{self, SnapshotCommand},
@@ -133,6 +133,7 @@ async fn run(common: &CommandContext, command: RaftctlCommand) -> Result<(), Cli
         RaftctlCommand::Deliver(deliver) => deliver::run(common, &deliver).await,
         RaftctlCommand::FeatureLevel(level) => feature_level::run(common, &level).await,
         RaftctlCommand::Erase(erase) => erase::run(common, &erase).await,
+        RaftctlCommand::Expiry(command) => expiry::run(common, &command).await,
         RaftctlCommand::History(command) => history::run(common, &command).await,
         RaftctlCommand::Snapshot(command) => snapshot::run(common, command).await,
         RaftctlCommand::Archive(archive) => archive::run(common, *archive).await,
@@ -177,6 +178,7 @@ fn wait(common: &CommandContext, command: &RaftctlCommand) -> Option<EndpointCon
         | RaftctlCommand::Parked(_)
         | RaftctlCommand::Executor(_)
         | RaftctlCommand::FeatureLevel(_)
+        | RaftctlCommand::Expiry(_)
         | RaftctlCommand::History(_)
         | RaftctlCommand::Snapshot(_)
         | RaftctlCommand::Archive(_)

@@ -28,7 +28,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags};
+use super::{data::LocalDataDirectory, event_store::LocalEventStoreFlags, http_access::LocalHttpAccessFlags};
 use crate::{
     cluster::cluster_status,
     process::user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
@@ -56,9 +56,8 @@ pub(crate) struct DevArgs {
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     http_access: LocalHttpAccessFlags,
-    /// Let clients erase operations with `raftctl erase`
-    #[arg(long, conflicts_with = "state_machine")]
-    allow_erasure: bool,
+    #[command(flatten)]
+    features: LocalEventStoreFlags,
     /// Stop when standard input is closed, so that the member ends with the test that started it
     #[arg(long)]
     stop_on_stdin_close: bool,
@@ -71,6 +70,11 @@ pub(crate) struct DevArgs {
 }
 
 pub(crate) async fn run(arguments: &DevArgs) -> Result<(), CliError> {
+    let user_flags = [
+        arguments.http_access.node_flags(),
+        arguments.features.node_flags()?,
+    ]
+    .concat();
     let mut signals = ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")))?;
     let logging = logging::init_quiet().map_err(CliError::failed)?;
@@ -97,8 +101,7 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), CliError> {
         address: own,
         data: data.path(),
         socket: sockets.path().join("replicator.sock"),
-        http_access: &arguments.http_access,
-        allow_erasure: arguments.allow_erasure,
+        user_flags,
         state_machine: arguments.state_machine.then(|| StateMachineProcessSpec {
             command: arguments.command.clone(),
             socket: sockets.path().join("state-machine.sock"),
@@ -139,8 +142,8 @@ struct DevClusterMember<'a> {
     data: &'a Path,
     /// The socket on which the replicator serves the node.
     socket: PathBuf,
-    http_access: &'a LocalHttpAccessFlags,
-    allow_erasure: bool,
+    /// The flags of the node that the user has asked for.
+    user_flags: Vec<OsString>,
     state_machine: Option<StateMachineProcessSpec>,
 }
 
@@ -188,10 +191,7 @@ impl DevClusterMember<'_> {
         flags.push(format!("--listen={}", self.address).into());
         flags.push(format!("--peer={}={}", self.node, self.address).into());
         flags.push(format!("--replicator=unix://{}", self.socket.display()).into());
-        flags.extend(self.http_access.node_flags());
-        if self.allow_erasure {
-            flags.push("--allow-erasure".into());
-        }
+        flags.extend_from_slice(&self.user_flags);
         flags
     }
 

@@ -39,8 +39,14 @@ pub(crate) async fn run(common: &CommandContext, arguments: &GetArgs) -> Result<
         ..Options::default()
     };
     let log = common.log_of(replicators::find_any(common, timeout).await?, options)?;
-    let found = log.read(index, index, stale).next().await?;
-    let operations = found.map(|batch| batch.operations).unwrap_or_default();
+    let mut read = log.read(index, index, stale);
+    let found = read.next().await;
+    if read.expired().is_some() {
+        return Err(CliError::failed(format!(
+            "operation {index} has expired; if the cluster has an archive, look there with `raftctl archive read --from URL`"
+        )));
+    }
+    let operations = found?.map(|batch| batch.operations).unwrap_or_default();
     let operation = operations.first().ok_or_else(|| {
         CliError::failed(format!(
             "there is no operation {index} yet; see the last with `raftctl watch --last 1`"

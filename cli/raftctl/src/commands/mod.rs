@@ -13,7 +13,9 @@ pub(crate) mod deliver;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod erase;
+mod event_store;
 pub(crate) mod executor;
+pub(crate) mod expiry;
 pub(crate) mod explain;
 pub(crate) mod feature_level;
 pub(crate) mod get;
@@ -62,7 +64,7 @@ pub(crate) enum RaftctlCommand {
     Demo(demo::DemoArgs),
     /// Run one member in one process, for development and tests
     ///
-    /// It keeps every operation. Once an append would succeed, it prints its address as a line of JSON. Warnings go to stderr.
+    /// It keeps every operation that does not --expire. Once an append would succeed, it prints its address as a line of JSON. Warnings go to stderr.
     Dev(dev::DevArgs),
     /// Run the test client, which submits operation-1, operation-2, ...
     ///
@@ -150,6 +152,9 @@ pub(crate) enum RaftctlCommand {
     /// Shows what matches, and asks for confirmation. Each operation stays as a stub with its index, subject and time. The nodes need
     /// --allow-erasure, and the caller needs the permission erase.
     Erase(Box<erase::EraseArgs>),
+    /// Show the progress of the rules of --expire
+    #[command(subcommand)]
+    Expiry(expiry::ExpiryCommand),
     /// Give up history that no member has; `status` shows the copies and their size
     #[command(subcommand)]
     History(history::HistoryCommand),

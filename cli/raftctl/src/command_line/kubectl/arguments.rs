@@ -32,6 +32,7 @@ Commands, with the arguments of raftctl:
   feature-level  Show the feature level, or raise it as in `kubectl raft feature-level NAME raise`
   history  Give up history that no member has, as in `kubectl raft history NAME accept-loss`
   erase    Erase the data of operations, or wait for that as in `kubectl raft erase NAME status --wait`
+  expiry   Show the progress of spec.expire, as in `kubectl raft expiry NAME status`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods
 
@@ -39,7 +40,7 @@ For a RaftConsumer, NAME is raftconsumer/billing, and these commands need permis
   consumer Show and manage its consumer from one of its pods, as in `kubectl raft consumer raftconsumer/billing queues`
   logs     Print the log lines of its pods";
 
-const COMMANDS: [&str; 21] = [
+const COMMANDS: [&str; 22] = [
     "status",
     "explain",
     "health",
@@ -60,6 +61,7 @@ const COMMANDS: [&str; 21] = [
     "feature-level",
     "history",
     "erase",
+    "expiry",
     "logs",
 ];
 /// Commands that need the peer port of nodes, which only pods reach by the addresses that nodes report.
@@ -313,7 +315,7 @@ impl KubectlPluginArgs {
 fn subcommands(command: &OsString) -> &'static [&'static str] {
     if command == "consumer" {
         &CONSUMER_SUBCOMMANDS
-    } else if command == "erase" {
+    } else if command == "erase" || command == "expiry" {
         &["status"]
     } else if is_among(command, &POD_COMMANDS) {
         &SUBCOMMANDS

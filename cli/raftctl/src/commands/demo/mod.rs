@@ -39,7 +39,7 @@ use self::{
     restart::ProcessExitCause,
     supervisor::DemoSupervisor,
 };
-use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags};
+use super::{data::LocalDataDirectory, event_store::LocalEventStoreFlags, http_access::LocalHttpAccessFlags};
 use crate::{
     process::user_process,
     settings::flags::duration,
@@ -55,6 +55,7 @@ const ATTEMPTS_MAX: u64 = 5;
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct DemoArgs {
     /// Number of nodes, each with a replicator
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -82,6 +83,11 @@ pub(crate) struct DemoArgs {
     /// Executor of the replicators: log prints each operation, and none prints nothing
     #[arg(long, value_name = "EXECUTOR", value_parser = ["log", "none"], conflicts_with = "state_machine")]
     executor: Option<String>,
+    /// Run an event store, as --allow-erasure and --expire need: short for --retain-all --executor none
+    #[arg(long, conflicts_with_all = ["retain_all", "executor", "state_machine"])]
+    event_store: bool,
+    #[command(flatten)]
+    features: LocalEventStoreFlags,
     #[command(flatten)]
     http_access: LocalHttpAccessFlags,
     /// Require TLS and certificates on all connections
@@ -97,6 +103,18 @@ pub(crate) struct DemoArgs {
 }
 
 pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), CliError> {
+    let retain_all = arguments.event_store.then_some(true).or(arguments.retain_all);
+    let executor = arguments
+        .event_store
+        .then_some("none")
+        .or(arguments.executor.as_deref());
+    let features = arguments.features.node_flags()?;
+    let is_event_store = retain_all == Some(true) && executor == Some("none");
+    if !features.is_empty() && !is_event_store {
+        return Err(CliError::usage(
+            "--allow-erasure and --expire need an event store: add --event-store",
+        ));
+    }
     let mut signals = DemoStopSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")))?;
     let data = LocalDataDirectory::prepare(arguments.data_dir.as_deref(), "raftctl-demo-")?;
@@ -123,9 +141,9 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), CliError> {
         data: data.path(),
         interval: arguments.interval,
         operations: arguments.operations,
-        retain_all: arguments.retain_all,
-        executor: arguments.executor.as_deref(),
-        http_flags: &arguments.http_access.node_flags(),
+        retain_all,
+        executor,
+        node_flags: &[arguments.http_access.node_flags(), features].concat(),
         certificates: certificates.as_ref(),
     };
     let processes = plan::processes(&options);

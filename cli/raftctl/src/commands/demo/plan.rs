@@ -84,7 +84,7 @@ pub(super) struct DemoConfig<'a> {
     pub(super) retain_all: Option<bool>,
     /// The value of `--executor` for replicators without a state machine.
     pub(super) executor: Option<&'a str>,
-    pub(super) http_flags: &'a [OsString],
+    pub(super) node_flags: &'a [OsString],
     /// `None` without TLS.
     pub(super) certificates: Option<&'a DemoCertificates>,
 }
@@ -208,7 +208,7 @@ fn node(options: &DemoConfig<'_>, number: u16) -> DemoProcessSpec {
         options.data.join(&name).into(),
     ];
     arguments.extend(member_flags(options, number));
-    arguments.extend_from_slice(options.http_flags);
+    arguments.extend_from_slice(options.node_flags);
     DemoProcessSpec {
         name,
         role: DemoProcessRole::Node,
@@ -282,7 +282,7 @@ mod tests {
             operations: Some(3),
             retain_all: None,
             executor: None,
-            http_flags: &[],
+            node_flags: &[],
             certificates: None,
         }
     }

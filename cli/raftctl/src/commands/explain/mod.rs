@@ -5,7 +5,7 @@ mod subject;
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use raftlog_client::{Endpoint, OperationLog, Options};
+use raftlog_client::{Endpoint, Error, LoggedOperation, OperationLog, Options};
 use raftlog_health::{
     ClusterHealth, HealthFinding, NodeObservation, ObservedConsumerList, findings, member, notes,
 };
@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
-    cluster::{parking, replicators, status_collector::ClusterStatusCollector},
+    cluster::{parking, replicators, retained::is_expired, status_collector::ClusterStatusCollector},
     diagnosis::{
         consumers,
         location::{OperationProgressReport, dead_letters, locate},
@@ -81,14 +81,23 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ExplainArgs) -> Res
     let operation = match arguments.index {
         None => None,
         Some(index) => {
-            let (logs, attributes) = read(common, &nodes, index, arguments.timeout).await?;
+            let (logs, operation) = read(common, &nodes, index, arguments.timeout).await?;
             // Read after the statuses: an operation that they show as skipped has its dead letter by now.
             let letters = match &arguments.dead_letters {
                 Some(directory) => dead_letters::find(directory, index)?,
                 None => None,
             };
             let mut location = locate(index, &health, &logs, letters);
-            location.attributes = attributes;
+            match operation {
+                Some(Ok(operation)) => location.attributes = Some(OperationMetadataJson::of(&operation)),
+                Some(Err(error)) if is_expired(&error) => {
+                    location.kept = Some(false);
+                    location
+                        .text
+                        .push_str(" It has expired: see `raftctl expiry status`.");
+                }
+                Some(Err(_)) | None => {}
+            }
             // Without a response of a replicator, the user may lack the permission.
             if !logs.is_empty() && location.is_in_doubt(&health) {
                 let listing = parking::find(common, &health, vec![index], arguments.timeout).await;
@@ -121,13 +130,13 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ExplainArgs) -> Res
     }
 }
 
-/// The logs of the replicators that respond, and the attributes of the operation if one of them has it.
+/// The logs of the replicators that respond, and the outcome of reading the operation if one of them covers its index.
 async fn read(
     common: &CommandContext,
     nodes: &[NodeObservation],
     index: u64,
     timeout: Duration,
-) -> Result<(Vec<GetLogStatusResponse>, Option<OperationMetadataJson>), CliError> {
+) -> Result<(Vec<GetLogStatusResponse>, Option<Result<LoggedOperation, Error>>), CliError> {
     let named = nodes.iter().filter_map(|node| {
         let address = member::replicator_address(node.status.as_ref()?);
         Endpoint::parse(address).ok()
@@ -152,11 +161,11 @@ async fn read(
             && cluster.is_none_or(|cluster| cluster == status.cluster_id)
     });
     let operation = match holder {
-        Some((replicator, _)) => log.operation_of(replicator, index, timeout).await.ok(),
+        Some((replicator, _)) => Some(log.operation_of(replicator, index, timeout).await),
         None => None,
     };
     let logs = logs.into_iter().map(|(_, status)| status).collect();
-    Ok((logs, operation.as_ref().map(OperationMetadataJson::of)))
+    Ok((logs, operation))
 }
 
 async fn statuses(

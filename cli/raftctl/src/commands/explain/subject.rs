@@ -44,6 +44,9 @@ struct SubjectHistorySummary {
     last: Option<LastOperationView>,
     /// The first index that is kept, if the search has ended there.
     kept_from: Option<u64>,
+    /// The subject's cutoff, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_through: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -132,7 +135,11 @@ async fn operations(
         index: operation.index,
         attributes: OperationMetadataJson::of(&operation),
     });
-    Ok(SubjectHistorySummary { last, kept_from })
+    Ok(SubjectHistorySummary {
+        last,
+        kept_from,
+        expired_through: Some(found.expired_through).filter(|through| *through > 0),
+    })
 }
 
 impl ExplainSubjectReport<'_> {
@@ -175,6 +182,12 @@ impl ExplainSubjectReport<'_> {
 impl SubjectHistorySummary {
     fn render(&self, subject: &str) -> String {
         let subject = quote(subject.as_bytes());
+        if let (None, Some(through)) = (&self.last, self.expired_through) {
+            return format!(
+                "Subject {subject} has no operations that are kept. Any through index {through} have expired.\n  Next: if the cluster has \
+                 an archive, look for them with `raftctl archive read --from URL`."
+            );
+        }
         match (&self.last, self.kept_from) {
             (Some(last), _) => format!(
                 "The last operation of subject {subject} is {}.\n  It has {}.",

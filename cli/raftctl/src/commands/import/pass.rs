@@ -90,7 +90,7 @@ impl<'a> ImportPass<'a> {
         let operations = &self.input.window()[..count];
         let log_end = self.search.known_through();
         self.overlap
-            .retention(operations, self.search.dropped_through, log_end)?;
+            .retention(operations, self.search.missing_through(), log_end)?;
         if self.arguments.allow_reordering {
             return Ok(());
         }
@@ -131,7 +131,7 @@ impl<'a> ImportPass<'a> {
         if let Some(first) = window.first_mut().filter(|first| first.found.is_none()) {
             let tombstone = self.evidence.claim_any_tombstone(first, &mut self.search.pool);
             // If the copy may have been dropped, a tombstone proves nothing.
-            let tombstone = tombstone.filter(|_| self.search.dropped_through == 0);
+            let tombstone = tombstone.filter(|_| self.search.missing_through() == 0);
             first.found = Some(tombstone.ok_or_else(|| overlap::dropped(first.line))?);
         }
         Ok(())

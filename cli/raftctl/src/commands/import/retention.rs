@@ -5,6 +5,8 @@ use std::time::Duration;
 use raftlog_client::{Client, Error};
 use tokio::task::JoinSet;
 
+use crate::cluster::retained::is_expired;
+
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const ADVICE: &str = "give --retain-all to every node and replicator, or set spec.replicator.retention.all on Kubernetes; \
                                  if the operations need not stay, import with --allow-dropping";
@@ -28,6 +30,8 @@ pub(super) async fn retains_all(client: &Client) -> Option<bool> {
 pub(super) async fn dropped_through(client: &Client, index: u64) -> Result<Option<u64>, Error> {
     match client.log().read(index, index, false).collect().await {
         Err(Error::NoLongerHeld { first_index, .. }) => Ok(Some(first_index.saturating_sub(1))),
+        // A rule has asked for that.
+        Err(error) if is_expired(&error) => Ok(None),
         read => read.map(|_| None),
     }
 }

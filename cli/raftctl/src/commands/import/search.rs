@@ -35,7 +35,9 @@ pub(super) struct ImportDuplicateSearch {
     /// All scans end at this index, so that they show the same moment. `None` if the next search has to ask for it.
     end: Option<u64>,
     /// The last operation that the log is known to have dropped.
-    pub(super) dropped_through: u64,
+    dropped_through: u64,
+    /// The highest cutoff that the subjects of the input are known to have.
+    expired_through: u64,
     /// The indexes among which this run has appended: one range for each time that another run has come between.
     own: Vec<RangeInclusive<u64>>,
     /// The scans, each under the hash of its first subject.
@@ -53,6 +55,7 @@ impl ImportDuplicateSearch {
             pool: ImportDedupCandidatePool::default(),
             end: None,
             dropped_through: 0,
+            expired_through: 0,
             own: Vec::new(),
             scans: HashMap::new(),
             scan_of: HashMap::new(),
@@ -64,6 +67,11 @@ impl ImportDuplicateSearch {
     pub(super) fn known_through(&self) -> u64 {
         let own = self.own.last().map(|range| *range.end());
         self.end.max(own).unwrap_or(0)
+    }
+
+    /// Copies of the input up to this index may have been dropped, or may have expired.
+    pub(super) fn missing_through(&self) -> u64 {
+        self.dropped_through.max(self.expired_through)
     }
 
     pub(super) fn appended_through(&mut self, index: u64) {
@@ -103,7 +111,7 @@ impl ImportDuplicateSearch {
         if let Some(end) = self.end {
             return Ok(end);
         }
-        let mut selection = Selection::new().last(1);
+        let mut selection = Selection::new().last(1).skip_expired(true);
         if !subject.is_empty() {
             selection = selection.subject(subject);
         }
@@ -186,7 +194,8 @@ impl ImportDuplicateSearch {
         let page = Selection::new()
             .from_index(scan.next_index)
             .to_index(end)
-            .limit(limit);
+            .limit(limit)
+            .skip_expired(true);
         let mut read = self
             .log
             .read_selected(scan.subjects.iter().fold(page, Selection::subject));
@@ -214,6 +223,10 @@ impl ImportDuplicateSearch {
                     self.end = None;
                 }
             }
+        }
+        // Operations without a subject never expire.
+        if !scan.subjects.is_empty() {
+            self.expired_through = self.expired_through.max(read.expired_through());
         }
         if count < limit {
             scan.next_index = end.saturating_add(1);

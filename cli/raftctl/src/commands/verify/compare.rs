@@ -16,9 +16,9 @@ pub(super) struct ReplicaLogRange {
 /// Position of a replicator in `--replicators`.
 pub(super) type ReplicaIndex = usize;
 
-/// Looks up the running hash of an operation that a replicator holds.
+/// Looks up the running hash of an operation that a replicator holds. It is `None` if the operation has expired.
 pub(super) trait RunningHashLookup {
-    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64>;
+    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<Option<u64>>;
 }
 
 /// The first operation at which logs differ.
@@ -112,6 +112,8 @@ impl<H: RunningHashLookup> LogComparison<'_, H> {
         for &replica in replicas {
             if has_hash(self.held(replica), compared_at) {
                 let hash = self.hash(replica, compared_at).await?;
+                let hash =
+                    hash.ok_or_else(|| (replica, format!("index {compared_at} has expired meanwhile")))?;
                 sides.entry(hash).or_default().push(replica);
             }
         }
@@ -145,28 +147,39 @@ impl<H: RunningHashLookup> LogComparison<'_, H> {
             );
             return Err((other, why));
         }
-        if self.hash(longer, last).await? == self.hash(other, last).await? {
+        let Some(hash) = self.hash(longer, last).await? else {
+            let why = format!("holds operations only up to index {last}, which has expired at the others");
+            return Err((other, why));
+        };
+        if hash == short.hash {
             return Ok(None);
         }
         let begin = ranges.map(|held| if held.first == 0 { held.commit } else { held.first });
         let begin = begin.into_iter().max().unwrap_or(last);
         let mut equal = begin - 1;
+        let mut may_differ_earlier = begin > 1;
         let mut differs = last;
         while differs - equal > 1 {
             let middle = equal + (differs - equal) / 2;
-            if self.hash(longer, middle).await? == self.hash(other, middle).await? {
+            let hashes = self
+                .hash(longer, middle)
+                .await?
+                .zip(self.hash(other, middle).await?);
+            // An expired operation cannot be compared, but a later hash covers it.
+            if hashes.is_none_or(|(one, another)| one == another) {
+                may_differ_earlier = hashes.is_none();
                 equal = middle;
             } else {
                 differs = middle;
             }
         }
-        Ok(Some((differs, differs == begin && begin > 1)))
+        Ok(Some((differs, may_differ_earlier)))
     }
 
-    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> Result<u64, ExcludedReplica> {
+    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> Result<Option<u64>, ExcludedReplica> {
         let held = self.held(replica);
         if index == held.commit {
-            return Ok(held.hash);
+            return Ok(Some(held.hash));
         }
         let found = self.hashes.hash(replica, index).await;
         found.map_err(|why| (replica, format!("{why:#}")))
@@ -189,7 +202,7 @@ pub(super) fn has_hash(held: ReplicaLogRange, index: u64) -> bool {
 mod tests {
     use super::*;
 
-    /// The first index and the running hashes of each log.
+    /// The first index and the running hashes of each log. Those of expired operations are 0.
     struct MockReplicaLogs(Vec<(u64, Vec<u64>)>);
 
     impl MockReplicaLogs {
@@ -234,10 +247,11 @@ mod tests {
     }
 
     impl RunningHashLookup for MockReplicaLogs {
-        async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64> {
+        async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<Option<u64>> {
             let (first, hashes) = &self.0[replica];
             let at = index.checked_sub(*first).and_then(|at| usize::try_from(at).ok());
             at.and_then(|at| hashes.get(at).copied())
+                .map(|hash| (hash != 0).then_some(hash))
                 .ok_or_else(|| anyhow::anyhow!("has no operation {index}"))
         }
     }
@@ -265,6 +279,22 @@ mod tests {
             .compacted(1, 40)
             .compacted(2, 50);
         assert_eq!(compacted.compare(3).await.agree, [0, 1, 2]);
+    }
+
+    #[tokio::test]
+    async fn expired_operations_hide_no_difference() {
+        for (from, index, at_the_latest) in [(15, 31, true), (35, 35, false)] {
+            let mut logs = MockReplicaLogs::equal(&[40; 3]).diverged(0, from, 1);
+            logs.0[2].1[9..30].fill(0);
+            let expected = LogDivergence {
+                at_the_latest,
+                ..difference(index, &[&[1, 2], &[0]], true)
+            };
+            assert_eq!(logs.compare(3).await.differences, [expected]);
+        }
+        let mut logs = MockReplicaLogs::equal(&[20, 35, 40]);
+        logs.0[2].1[9..30].fill(0);
+        assert_eq!(logs.compare(3).await.agree, [1, 2]);
     }
 
     #[tokio::test]

@@ -19,6 +19,7 @@ use crate::{
     cluster::{
         cluster_status,
         replicators::{self, DiscoveredReplicators},
+        retained::is_expired,
     },
     settings::{common::CommandContext, flags::duration},
     terminal::{failure::CliError, output::BufferedStdout, text},
@@ -324,10 +325,11 @@ impl ReplicatorHashFetcher<'_> {
 }
 
 impl RunningHashLookup for ReplicatorHashFetcher<'_> {
-    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64> {
-        self.operation(replica, index)
-            .await
-            .map(|at| at.hashes.combined())
+    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<Option<u64>> {
+        match self.operation(replica, index).await {
+            Err(error) if error.downcast_ref().is_some_and(is_expired) => Ok(None),
+            found => Ok(Some(found?.hashes.combined())),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use raftlog_proto::FILTERS_MAX;
 use serde::Serialize;
 
 use crate::{
-    cluster::replicators,
+    cluster::{replicators, retained::is_expired},
     operation::logged_operation::{self, OperationColumns},
     settings::{
         common::CommandContext,
@@ -70,6 +70,10 @@ pub(crate) struct WatchArgs {
     /// Do not ask the leader, so the replicator may lack the latest operations and erasures
     #[arg(long)]
     stale: bool,
+    /// Pass over expired operations instead of failing [default: true, but false with --resume or a position in --resume-file]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          hide_possible_values = true)]
+    skip_expired: Option<bool>,
     /// Time limit for retries without progress
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
@@ -81,7 +85,9 @@ impl WatchArgs {
     }
 
     fn selection(&self) -> Selection {
-        let selection = Selection::new().allow_stale(self.stale);
+        let selection = Selection::new()
+            .allow_stale(self.stale)
+            .skip_expired(self.skip_expired != Some(false));
         let selection = self.since.into_iter().fold(selection, Selection::since);
         let selection = self.subjects.iter().fold(selection, Selection::subject);
         self.prefixes.iter().fold(selection, Selection::prefix)
@@ -124,7 +130,9 @@ pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Resul
         (Some(token), _) => WatchStartPosition::After(token),
         (None, Some(count)) if arguments.has_filter() => {
             let selection = arguments.selection().to_index(arguments.to.unwrap_or(0));
-            let (first, searched) = last::first_match(log.read_selected(selection.last(count))).await?;
+            let mut read = log.read_selected(selection.last(count));
+            let (first, searched) = last::first_match(&mut read).await?;
+            printer.note_expired(&read);
             if !arguments.follow {
                 printer.to = printer.to.min(searched);
             }
@@ -135,7 +143,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Resul
         }
         (None, Some(count)) => {
             let last = last::committed_index(&log, &replicators, arguments).await?;
-            let first = last.saturating_sub(count) + 1;
+            let first = Box::pin(last::first_of_last_kept(&log, arguments, last, count)).await?;
             let to = printer.to;
             if first > to {
                 return Err(CliError::failed(format!(
@@ -179,11 +187,15 @@ struct WatchPrinter<'a> {
     remaining: u64,
     /// Nothing has matched so far, and the user has not been told about wildcards.
     may_hint: bool,
+    /// The user has been told of the expired operations up to this index.
+    expired_through: u64,
 }
 
 #[derive(Serialize)]
 struct WatchProgressJson {
     searched_through: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_through: Option<u64>,
 }
 
 impl<'a> WatchPrinter<'a> {
@@ -197,6 +209,7 @@ impl<'a> WatchPrinter<'a> {
             to: arguments.to.unwrap_or(u64::MAX),
             remaining: arguments.limit.unwrap_or(u64::MAX),
             may_hint: true,
+            expired_through: 0,
         }
     }
 
@@ -210,10 +223,21 @@ impl<'a> WatchPrinter<'a> {
         }
     }
 
+    fn note_expired(&mut self, watch: &Watch) {
+        if watch.expired_through() > self.expired_through {
+            self.expired_through = watch.expired_through();
+            eprintln!(
+                "raftctl: skipping expired operations through index {}; `raftctl expiry status` shows the rules",
+                self.expired_through
+            );
+        }
+    }
+
     /// Prints a first batch and the rest of its watch. Returns the index through which the log was read.
     async fn print(&mut self, mut watch: Watch, mut next: Option<Batch>) -> Result<u64, CliError> {
         let searched = |watch: &Watch| watch.searched_through().unwrap_or(0);
         while let Some(batch) = next {
+            self.note_expired(&watch);
             self.deliver(&batch)?;
             self.may_hint &= batch.operations.is_empty();
             if searched(&watch) >= batch.commit_index {
@@ -230,8 +254,9 @@ impl<'a> WatchPrinter<'a> {
                 self.output.fsync()?;
                 file.store(batch.resume_token.as_deref())?;
             }
-            next = watch.next_or_progress().await?;
+            next = watch.next_or_progress().await.map_err(read_failure)?;
         }
+        self.note_expired(&watch);
         Ok(searched(&watch).min(self.to))
     }
 
@@ -299,7 +324,10 @@ impl<'a> WatchPrinter<'a> {
             let raw = searched_through.to_string();
             self.records.record(
                 &mut self.output,
-                &WatchProgressJson { searched_through },
+                &WatchProgressJson {
+                    searched_through,
+                    expired_through: Some(self.expired_through).filter(|through| *through > 0),
+                },
                 &[],
                 raw.as_bytes(),
             )?;
@@ -329,6 +357,15 @@ enum WatchStartPosition {
 /// stays usable during an outage.
 const HOLDER_WAIT_DIVISOR: u32 = 3;
 
+/// Expired operations have the exit code of dropped ones, because scripts repeat a command that was only rejected.
+fn read_failure(error: Error) -> CliError {
+    if is_expired(&error) {
+        CliError::failed(error)
+    } else {
+        error.into()
+    }
+}
+
 /// Starts a watch and waits for its first batch.
 async fn begin(
     log: &OperationLog,
@@ -338,8 +375,11 @@ async fn begin(
     let is_exact = matches!(start, WatchStartPosition::Exactly(_));
     let mut from = match start {
         WatchStartPosition::After(token) => {
-            let mut watch = log.watch_selected(arguments.selection().resume(token), !arguments.follow);
-            let first = watch.next_or_progress().await?;
+            let selection = arguments
+                .selection()
+                .skip_expired(arguments.skip_expired == Some(true));
+            let mut watch = log.watch_selected(selection.resume(token), !arguments.follow);
+            let first = watch.next_or_progress().await.map_err(read_failure)?;
             return Ok((watch, first));
         }
         WatchStartPosition::Exactly(from) | WatchStartPosition::AtOrAfter(from) => from,
@@ -363,7 +403,7 @@ async fn begin(
                 );
                 from = first_index;
             }
-            first => return Ok((watch, first?)),
+            first => return Ok((watch, first.map_err(read_failure)?)),
         }
     }
 }
