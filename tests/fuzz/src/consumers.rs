@@ -46,6 +46,8 @@ pub mod kind {
 pub const NAME: &str = "c";
 /// Small enough for short inputs to reach them.
 const LIMITS: ConsumerLimits = ConsumerLimits {
+    pool_size: 8,
+    round_part_bytes: 64,
     queues_max: 4,
     cache_bytes: 16 << 10,
 };

@@ -55,6 +55,7 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
         values: values.map(|(key, value)| (key.into(), Some(value.into()))).into(),
     }]));
     let row = |next| StoredQueueRow {
+        extent: None,
         next: OperationIndex(next),
         time: UnixMicros(1),
         is_parked: true,

@@ -5,8 +5,8 @@
 //! > A matching operation is done if and only if its index is at most the position, and its queue is not open with a next index at or
 //! > below it.
 //!
-//! It holds in memory after every event. A checkpoint copies position and queues together, so it holds in the [stored] table too, which
-//! only lacks the latest acknowledgements.
+//! It holds in memory after every event. A round of checkpoints copies position and queues as they were at one moment, so it holds in the
+//! [stored] table too, which only lacks the latest acknowledgements.
 //!
 //! A driver passes the node's messages, the [`ConsumerApiCall`]s of clients and the results of [`ConsumerReadRequest`]s to [`ConsumerCore`]. After each, and at the
 //! [deadline](ConsumerCore::deadline), it calls [`ConsumerCore::poll`] and carries out the [`ConsumerEffect`]s.
@@ -21,6 +21,9 @@
 //! | lease | the next operations of one queue, which one worker has for a limited time |
 //! | command | a call that changes a consumer: declare, delete, retry, drop, reset, pause, resume or redeliver |
 //! | checkpoint | an entry of the node's log with the changes of the stored table |
+//! | round | the checkpoints that store one state of a consumer; within its share, that is a single one |
+//! | share | the open queues that each consumer may have; beyond it, consumers draw on one **pool** |
+//! | dormant queue | an open queue in a compact form, which a consumer uses beyond its share; the others are **active** |
 //! | handover | the end of an epoch before a planned stop, which stores the running leases for the next |
 //! | epoch | a period in which this replicator serves consumers; it begins from the committed table |
 
@@ -32,6 +35,7 @@ mod epoch;
 mod filter;
 mod log_clock;
 mod owner;
+mod pool;
 mod read;
 mod settings;
 pub mod stored;
@@ -58,6 +62,7 @@ pub use effect::ConsumerEffect;
 use epoch::ConsumerLeaderEpochState;
 pub use filter::matches;
 use log_clock::LogClock;
+pub use pool::pool_places_per_consumer;
 pub use read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
     weight,
@@ -75,11 +80,15 @@ const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 /// A deadline that has always passed, so that the next poll does the work.
 const AT_ONCE: MonotonicTime = MonotonicTime(0);
 
-/// Bounds that only tests change, to reach them with little data.
+/// The bounds of consumers. Apart from the size of the pool, only tests change them, to reach them with little data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerLimits {
-    /// Maximum number of open queues of a consumer.
+    /// Maximum number of open queues in the share of a consumer.
     pub queues_max: usize,
+    /// The number of places in the pool of open queues.
+    pub pool_size: usize,
+    /// A round continues in another checkpoint after this many bytes.
+    pub round_part_bytes: usize,
     /// The memory, by [`weight`], for the operations that a consumer has read and not leased yet. Up to eight consumers with workers get
     /// this much each. If there are more, they share eight times this much. If there are fewer, a backlog of many
     /// subjects may use the rest.
@@ -90,6 +99,8 @@ impl Default for ConsumerLimits {
     fn default() -> Self {
         Self {
             queues_max: 10_000,
+            pool_size: 0,
+            round_part_bytes: 512 << 10,
             cache_bytes: 8 << 20,
         }
     }
@@ -101,6 +112,8 @@ struct ConsumerContext {
     limits: ConsumerLimits,
     random: ChaCha8Rng,
     last_generation: u64,
+    /// The places in the pool that all consumers have taken.
+    pool_used: usize,
     /// The last committed `$erase` operation, or 0.
     last_erasure: OperationIndex,
     /// `None` below feature level 5, where the node does not report the log time.
@@ -125,6 +138,15 @@ impl ConsumerContext {
         match self.gate {
             FeatureGate::Open => Ok(()),
             FeatureGate::Closed => Err(ConsumerRejection::GateClosed(feature)),
+        }
+    }
+
+    /// The number of places in the pool, or 0 while it is closed.
+    fn pool_size(&self) -> usize {
+        if self.gate.is_open() {
+            self.limits.pool_size
+        } else {
+            0
         }
     }
 
@@ -162,6 +184,7 @@ impl ConsumerCore {
             limits,
             random: ChaCha8Rng::seed_from_u64(seed),
             last_generation: 0,
+            pool_used: 0,
             last_erasure: OperationIndex(0),
             log_clock: None,
             gate: FeatureGate::Closed,
@@ -268,7 +291,13 @@ impl ConsumerCore {
     /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
     pub fn uncommitted(&self, name: &str) -> Option<stored::StoredConsumer> {
         let consumer = self.epoch.as_ref()?.consumer(name)?;
-        Some(StoredConsumerView::of(consumer).to_stored(&self.context))
+        Some(StoredConsumerView::of(consumer).with_dormant_rows(&self.context))
+    }
+
+    /// Whether a consumer has sent a part of a round of checkpoints, and not the last. The simulator checks rounds with it.
+    pub fn is_within_round(&self, name: &str) -> bool {
+        let consumer = self.epoch.as_ref().and_then(|epoch| epoch.consumer(name));
+        consumer.is_some_and(|consumer| consumer.checkpoints().is_within_round())
     }
 
     /// Takes the call of a client.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
+use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 
 /// The key of a consumer's pending update.
 const UPDATE: u8 = b'u';
@@ -27,6 +27,9 @@ const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
 /// The first byte of the key of a row with a wait, whose value begins with `postponements u32`.
 const POSTPONED_QUEUE: u8 = b'z';
+/// The first byte of the key of a dormant queue. Its value is an extent, the first byte of the key of another row, and that row.
+const DORMANT_QUEUE: u8 = b'o';
+const EXTENT_BYTES: usize = 8;
 /// The size of the fields with which all rows begin: `next u64, time u64, is_parked u8`.
 const ROW_START_BYTES: usize = 17;
 /// The rest of a row without attempts and error.
@@ -41,7 +44,7 @@ impl ReplicatedKvTable {
     /// Whether every consumer has cleared the errors that may quote data of the erasures up to this index.
     pub fn has_applied_erasures(&self, through: OperationIndex) -> bool {
         self.groups().all(|(_, group)| {
-            let value = group.get(&[ERASURE][..]).and_then(|value| value.first_chunk());
+            let value = group.get(&[ERASURE][..]).and_then(<[u8]>::first_chunk);
             value.map_or(0, |bytes| u64::from_le_bytes(*bytes)) >= through.0
         })
     }
@@ -51,33 +54,61 @@ impl ReplicatedKvTable {
         let changes = self.groups().map(|(name, group)| KvTableGroupChange {
             name: Arc::clone(name),
             clears: false,
-            values: values_to_forget_workers(group),
+            values: values_to_forget_workers(group.entries()),
         });
         let changes: Vec<_> = changes.filter(|change| !change.values.is_empty()).collect();
         (!changes.is_empty()).then_some(ReplicatedKvTableDelta(changes))
     }
 }
 
-fn values_to_forget_workers(group: &TableGroup) -> BTreeMap<Bytes, Option<Bytes>> {
+impl KvTableGroupChange {
+    /// Removes these values from a change that only adds values.
+    pub fn forget_workers(&mut self) {
+        let entries = self
+            .values
+            .iter()
+            .filter_map(|(key, value)| Some((&key[..], value.as_deref()?)));
+        let changed = values_to_forget_workers(entries);
+        self.values.extend(changed);
+        self.values.retain(|_, value| value.is_some());
+    }
+}
+
+fn values_to_forget_workers<'a>(
+    entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+) -> BTreeMap<Bytes, Option<Bytes>> {
     let mut values = BTreeMap::new();
-    for (key, value) in group {
-        let row_at = if key.starts_with(&[POSTPONED_QUEUE]) {
-            size_of::<u32>()
-        } else {
-            0
-        };
-        match (&key[..], value.get(row_at..row_at + ROW_START_BYTES)) {
-            ([UPDATE | SHORTENING | ERASURE] | [LEASE, ..], _) => {
-                values.insert(key.clone(), None);
+    for (key, value) in entries {
+        match key {
+            [UPDATE | SHORTENING | ERASURE] | [LEASE, ..] => {
+                values.insert(Bytes::copy_from_slice(key), None);
             }
-            ([WAITING_QUEUE | POSTPONED_QUEUE, subject @ ..], Some(start)) => {
-                let row_key = [&[QUEUE][..], subject].concat();
-                let row = [start, &NO_ATTEMPTS[..]].concat();
-                values.insert(key.clone(), None);
-                values.insert(Bytes::from(row_key), Some(Bytes::from(row)));
+            [DORMANT_QUEUE, ..] => {
+                if let Some((extent, [kind, row @ ..])) = value.split_at_checked(EXTENT_BYTES)
+                    && let Some(row) = without_wait(*kind, row)
+                {
+                    let value = [extent, &[QUEUE], &row].concat();
+                    values.insert(Bytes::copy_from_slice(key), Some(Bytes::from(value)));
+                }
             }
-            _ => {}
+            [kind, subject @ ..] => {
+                if let Some(row) = without_wait(*kind, value) {
+                    values.insert(Bytes::copy_from_slice(key), None);
+                    values.insert([&[QUEUE][..], subject].concat().into(), Some(row.into()));
+                }
+            }
+            [] => {}
         }
     }
     values
+}
+
+/// The row without its wait and its attempts, if it is of a kind that has a wait.
+fn without_wait(kind: u8, row: &[u8]) -> Option<Vec<u8>> {
+    let row = match kind {
+        WAITING_QUEUE => row,
+        POSTPONED_QUEUE => row.get(size_of::<u32>()..)?,
+        _ => return None,
+    };
+    Some([row.get(..ROW_START_BYTES)?, &NO_ATTEMPTS].concat())
 }

@@ -149,6 +149,7 @@ impl ConsumerSimRun {
         let limits = ConsumerLimits {
             queues_max: world.clients.one_of(&[2, 12, 10_000, 10_000]),
             cache_bytes: world.clients.one_of(&[0, 3_000, 30_000, 30_000, 8 << 20]),
+            ..ConsumerLimits::default()
         };
         let has_service = !world.clients.goes_wrong(4);
         world.service = has_service.then(|| SimWorkerDeployment::new(&mut world.clients));

@@ -12,7 +12,8 @@ pub(crate) mod views;
 
 use std::sync::Arc;
 
-use raftlog_application::table::KvTableGroupChange;
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::table::{KvTableGroupChange, TableGroup};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
@@ -27,6 +28,7 @@ use handlers::deployment::ConsumerWorkerRolloutHandler;
 use handlers::dispatch::LeaseDispatcher;
 use handlers::erasure::ConsumerErasureHandler;
 use handlers::loading::ConsumerQueueLoader;
+use handlers::pool::QueuePoolHandler;
 use handlers::refill::ConsumerQueueRefillHandler;
 use handlers::scan::ConsumerLogScanHandler;
 use parts::backlog::{CacheFullPolicy, DeliveryBacklog};
@@ -40,6 +42,8 @@ use parts::prefetch::PrefetchPolicy;
 use parts::pulls::{WaitingPull, WaitingPulls};
 use parts::reads::ConsumerReadState;
 use parts::reservations::LastAttemptWorkerReservations;
+use parts::resumption::QueueResumptionPolicy;
+use parts::retry_limit::FailingRetryLimit;
 use parts::schedule::ConsumerWakeupSchedule;
 use parts::tokens::LeaseTokenIssuer;
 use parts::updates::PendingSettingsUpdates;
@@ -60,6 +64,8 @@ pub(crate) struct Consumer {
     tokens: LeaseTokenIssuer,
     fairness: DispatchFairness,
     limiter: LeaseLimiter,
+    retry_limit: FailingRetryLimit,
+    resumption: QueueResumptionPolicy,
     workers: WorkerRegistry,
     exclusions: WorkerSubjectExclusions,
     reservations: LastAttemptWorkerReservations,
@@ -78,7 +84,7 @@ impl Consumer {
         position: OperationIndex,
         context: &mut ConsumerContext,
     ) -> Self {
-        let backlog = DeliveryBacklog::new(settings.order, position);
+        let backlog = DeliveryBacklog::new(settings.order, position, context.limits.queues_max);
         let reads = ConsumerReadState::new(Arc::clone(&name), context);
         Self {
             served_since: now,
@@ -92,6 +98,8 @@ impl Consumer {
             tokens: LeaseTokenIssuer::new(context.token_prefix()),
             fairness: DispatchFairness::new(),
             limiter: LeaseLimiter::default(),
+            retry_limit: FailingRetryLimit::default(),
+            resumption: QueueResumptionPolicy::default(),
             workers: WorkerRegistry::default(),
             exclusions: WorkerSubjectExclusions::default(),
             reservations: LastAttemptWorkerReservations::default(),
@@ -102,20 +110,22 @@ impl Consumer {
         }
     }
 
-    /// Restores a consumer from the committed table.
+    /// Restores a consumer from its group of the committed table. `stored` lacks the dormant queues.
     pub(crate) fn load(
         now: MonotonicTime,
         name: Arc<str>,
         stored: StoredConsumer,
+        group: &TableGroup,
         context: &mut ConsumerContext,
-    ) -> Self {
+    ) -> Result<Self, LogDecodeError> {
         let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
         ConsumerQueueLoader::of(&mut consumer).load(now, &stored, context);
+        ConsumerQueueLoader::of(&mut consumer).load_dormant(now, &stored, group, context)?;
         consumer.limiter = LeaseLimiter::empty(now, stored.settings.limits);
         plant!(NewLeaderHasTokens, consumer.limiter = LeaseLimiter::default());
         consumer.updates = PendingSettingsUpdates::load(&stored);
         consumer.checkpoints = ConsumerCheckpointTracker::load(now, stored);
-        consumer
+        Ok(consumer)
     }
 
     /// Forgets all queues and leases, and begins again after `position`. The pulls that wait go on waiting.
@@ -128,7 +138,7 @@ impl Consumer {
     ) {
         self.reads.cancel(context);
         self.workers.request_review();
-        *self = Self {
+        let new = Self {
             pulls: std::mem::take(&mut self.pulls),
             limiter: std::mem::take(&mut self.limiter),
             workers: std::mem::take(&mut self.workers),
@@ -136,6 +146,8 @@ impl Consumer {
             served_since: self.served_since,
             ..Self::new(now, self.name.clone(), settings, position, context)
         };
+        let old = std::mem::replace(self, new);
+        plant!(ResetKeepsRound, self.checkpoints.inherit_round(old.checkpoints));
     }
 
     /// Abandons the consumer's reads. Returns the waiting pulls, to which the caller has to respond.
@@ -164,6 +176,11 @@ impl Consumer {
         self.prefetch.is_prefetching()
     }
 
+    /// The places that the consumer takes in the pool of open queues.
+    pub(crate) fn pool_places(&self) -> usize {
+        self.backlog.queues.pool_places()
+    }
+
     pub(crate) fn cached_bytes(&self) -> usize {
         self.backlog.cached_bytes()
     }
@@ -190,9 +207,18 @@ impl Consumer {
         bytes_left: usize,
         context: &ConsumerContext,
     ) -> Option<KvTableGroupChange> {
+        if self.checkpoints.is_within_round() {
+            return self.checkpoints.continue_round(now, bytes_left, &self.backlog);
+        }
         let current = StoredConsumerView::of(self).to_stored(context);
-        self.checkpoints
-            .take_change(now, &self.name, current, bytes_left, &mut self.backlog)
+        self.checkpoints.take_change(
+            now,
+            &self.name,
+            current,
+            bytes_left,
+            context.limits.round_part_bytes,
+            &mut self.backlog,
+        )
     }
 
     /// Has the next poll begin the reads for a status that covers the operations up to `commit`.
@@ -258,18 +284,19 @@ impl Consumer {
         if self.workers.is_review_due() {
             ConsumerWorkerRolloutHandler::of(self).review_workers(now);
         }
-        self.fairness.account_retries(now, &self.backlog, context);
+        self.fairness.account_retries(now, &self.backlog);
         // During a handover, workers cannot extend their leases.
         if !self.checkpoints.has_begun_handover() {
             AckHandler::of(self).expire(now, context);
         }
         ConsumerErasureHandler::of(self).disregard_erased_leases();
         self.backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
-        self.prefetch
-            .open_recurring_queues(&mut self.backlog, budget, context);
+        QueuePoolHandler::of(self).prepare_leases(now);
+        self.prefetch.open_recurring_queues(&mut self.backlog, budget);
         self.limiter.refill(now, self.settings.limits);
         LeaseDispatcher::of(self).serve_pulls(now, budget, context);
         self.limiter.note_usage(now, &self.backlog.queues);
+        QueuePoolHandler::of(self).follow_leases(now);
         self.begin_reads(now, budget, context);
         self.sleep(now);
     }
@@ -300,6 +327,7 @@ impl Consumer {
     /// Schedules the next poll for the first timer of any part.
     fn sleep(&mut self, now: MonotonicTime) {
         let next_token = (!self.pulls.is_empty()).then(|| self.limiter.next_token(now));
+        let of_pool = QueuePoolHandler::of(self).deadlines(now);
         let queues = &self.backlog.queues;
         let admissions = self
             .reservations
@@ -310,6 +338,7 @@ impl Consumer {
             .chain(self.reads.deadlines())
             .chain(self.backlog.gap().map(|gap| gap.retry_at))
             .chain(next_token)
+            .chain(of_pool.into_iter().flatten())
             .chain(admissions);
         self.schedule.sleep(now, times);
     }

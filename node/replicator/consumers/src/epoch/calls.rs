@@ -23,6 +23,7 @@ use crate::consumer::handlers::acks::AckHandler;
 use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
 use crate::consumer::handlers::commands::ConsumerQueueCommandHandler;
 use crate::consumer::handlers::deployment::ConsumerWorkerRolloutHandler;
+use crate::consumer::handlers::pool::QueuePoolHandler;
 use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::consumer::views::status::check_listing;
@@ -219,17 +220,17 @@ impl ConsumerLeaderEpochState {
             }
             Request::Retry(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let queues =
-                    ConsumerQueueCommandHandler::of(consumer).retry(now, command?, request, context)?;
+                let queues = ConsumerQueueCommandHandler::of(consumer).retry(now, command?, request)?;
                 self.queues_changed(queues, Response::Retry(v1::RetryQueuesResponse { queues }))
             }
             Request::Drop(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let response = ConsumerQueueCommandHandler::of(consumer)
-                    .drop_operations(now, command?, request, context)?;
+                let response =
+                    ConsumerQueueCommandHandler::of(consumer).drop_operations(now, command?, request)?;
                 self.queues_changed(response.queues, Response::Drop(response))
             }
             Request::Redeliver(request) => {
+                self.count_pool(context);
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 match &call.start {
                     Some(Err(rejection)) => return Err(rejection.clone()),
@@ -238,8 +239,8 @@ impl ConsumerLeaderEpochState {
                     }
                     _ => {}
                 }
-                let queues =
-                    ConsumerQueueCommandHandler::of(consumer).redeliver(now, command?, request, context)?;
+                QueuePoolHandler::of(consumer).update_allowance(context);
+                let queues = ConsumerQueueCommandHandler::of(consumer).redeliver(now, command?, request)?;
                 self.queues_changed(queues, Response::Redeliver(v1::RedeliverResponse { queues }))
             }
             Request::Reset(request) => {

@@ -24,6 +24,7 @@ use crate::consumer::Consumer;
 use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
 use crate::consumer::handlers::deployment::ConsumerWorkerRolloutHandler;
 use crate::consumer::handlers::erasure::ConsumerErasureHandler;
+use crate::consumer::handlers::pool::QueuePoolHandler;
 use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::effect::ConsumerEffect;
@@ -106,13 +107,20 @@ impl ConsumerLeaderEpochState {
         table: &ReplicatedKvTable,
         context: &mut ConsumerContext,
     ) -> Result<Self, LogDecodeError> {
-        let consumers = stored::decode(table)?.into_iter();
-        let consumers =
-            consumers.map(|(name, stored)| (Arc::clone(&name), Consumer::load(now, name, stored, context)));
+        let mut consumers = BTreeMap::new();
+        for (stored, (name, group)) in stored::decode_without_dormant_rows(table)?
+            .into_values()
+            .zip(table.groups())
+        {
+            consumers.insert(
+                Arc::clone(name),
+                Consumer::load(now, Arc::clone(name), stored, group, context)?,
+            );
+        }
         Ok(Self {
             number,
             phase: ConsumerLeaderEpochPhase::Serving,
-            consumers: consumers.collect(),
+            consumers,
             deleted: BTreeSet::new(),
             last_command: 0,
             committed_command: 0,
@@ -266,18 +274,22 @@ impl ConsumerLeaderEpochState {
             }
         }
         let budgets = self.budgets(context);
+        self.count_pool(context);
         for consumer in self.consumers.values_mut() {
             if self.phase != ConsumerLeaderEpochPhase::Serving {
                 PullHandler::of(consumer).reject_all(ConsumerRejection::NotLeading, context);
             }
             ConsumerCheckpointHandler::of(consumer).store_position_through(self.store_through);
+            QueuePoolHandler::of(consumer).update_allowance(context);
             if now >= consumer.deadline() {
                 let budget = if consumer.is_prefetching() {
                     budgets.prefetch
                 } else {
                     budgets.usual
                 };
+                context.pool_used -= consumer.pool_places();
                 consumer.poll(now, budget, context);
+                context.pool_used += consumer.pool_places();
                 self.wants_checkpoint |= consumer.may_have_changed();
             }
         }
@@ -293,6 +305,10 @@ impl ConsumerLeaderEpochState {
         {
             context.respond(held.id, held.response);
         }
+    }
+
+    fn count_pool(&self, context: &mut ConsumerContext) {
+        context.pool_used = self.consumers.values().map(Consumer::pool_places).sum();
     }
 
     /// Divides the memory among the active consumers. Those that prefetch share what the others leave.
@@ -346,7 +362,7 @@ impl ConsumerLeaderEpochState {
     }
 
     /// Sends a checkpoint with the changes of as many consumers as fit. Consumers with commands come first, and then those that were stored
-    /// longest ago. The change of one consumer is never split.
+    /// longest ago. A round goes on as soon as its previous checkpoint is committed.
     fn checkpoint(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         let deleted = std::mem::take(&mut self.deleted);
         let mut changes = ReplicatedKvTableDelta(
@@ -367,7 +383,7 @@ impl ConsumerLeaderEpochState {
         });
         for consumer in changed {
             let change = consumer.checkpoint(now, CHANGES_BYTES_MAX.saturating_sub(bytes), context);
-            if consumer.may_have_changed() {
+            if change.is_none() && consumer.may_have_changed() {
                 // Its change does not fit.
                 break;
             }
@@ -375,9 +391,14 @@ impl ConsumerLeaderEpochState {
             changes.0.extend(change);
         }
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);
-        self.next_checkpoint = now + CHECKPOINT_INTERVAL;
+        let has_round = self
+            .consumers
+            .values()
+            .any(|consumer| consumer.checkpoints().is_within_round());
+        self.next_checkpoint = if has_round { now } else { now + CHECKPOINT_INTERVAL };
         let is_handover_due = |consumer: &Consumer| consumer.checkpoints().is_handover_due();
         let is_last = self.phase == ConsumerLeaderEpochPhase::HandingOver
+            && !has_round
             && !self.consumers.values().any(is_handover_due);
         if changes.0.is_empty() && !is_last {
             return;

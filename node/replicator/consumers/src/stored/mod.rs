@@ -15,10 +15,12 @@
 //! | `h` | the byte 1, while the consumer is paused |
 //! | `m` | `max_leases` and `max_rate` as `raftlog.v1.ConsumerSettings`, if there is a limit |
 //! | `z` and the subject of an open queue | `postponements u32`, and a value as for `w`, if the queue has postponements |
+//! | `o` and the subject of a dormant queue | a [`StoredQueueExtent`], the byte `q`, `w` or `z`, and a value as for that key |
 //!
 //! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 rejects them. The delay has a key of its own
 //! because that version would drop an unknown setting silently, and deliver early. The keys from `m` on need feature level 6.
 
+pub(crate) mod round;
 mod values;
 
 use std::collections::BTreeMap;
@@ -30,16 +32,16 @@ use prost::Message as _;
 use raftlog_application::attributes::check_subject;
 use raftlog_application::codec::LogDecodeError;
 use raftlog_application::table::{
-    CHANGES_BYTES_MAX, GROUPS_MAX, KvTableGroupChange, ReplicatedKvTable, TableGroup,
+    CHANGES_BYTES_MAX, GROUPS_MAX, KvTableGroupChange, ReplicatedKvTable, TABLE_BYTES_MAX, TableGroup,
 };
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::settings::{DeliveryLimits, ValidatedConsumerSettings, check_name, milliseconds};
+use crate::settings::{DeliveryLimits, DeliveryOrder, ValidatedConsumerSettings, check_name, milliseconds};
 pub use values::{
-    PendingDeliveryDelayReduction, PendingFilterUpdate, QueueWaitCause, StoredLease, StoredQueueRow,
-    StoredRetryWait,
+    PendingDeliveryDelayReduction, PendingFilterUpdate, QueueWaitCause, StoredLease, StoredQueueExtent,
+    StoredQueueRow, StoredRetryWait,
 };
 use values::{decode_delay, encode_delay};
 
@@ -54,6 +56,7 @@ const LIMITS: &[u8] = b"m";
 const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
 const POSTPONED_QUEUE: u8 = b'z';
+const DORMANT_QUEUE: u8 = b'o';
 const LEASE: u8 = b'l';
 
 /// The size of a row in a checkpoint, without subject, wait and error.
@@ -82,8 +85,25 @@ pub struct StoredConsumer {
     pub erasure: OperationIndex,
 }
 
-/// The consumers of a table, by name.
+/// The consumers of a table by name, without the rows that an unfinished round has left beyond the position or outside the filter.
 pub fn decode(table: &ReplicatedKvTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, LogDecodeError> {
+    let mut consumers = decode_without_dormant_rows(table)?;
+    for (consumer, (_, group)) in consumers.values_mut().zip(table.groups()) {
+        let mut rows = consumer.rows.clone();
+        for dormant in consumer.dormant_rows(group) {
+            let (subject, row) = dormant?;
+            rows.insert(subject.into(), row);
+        }
+        rows.retain(|subject, row| consumer.is_open(subject, row));
+        consumer.rows = rows;
+    }
+    Ok(consumers)
+}
+
+/// The consumers of a table by name, with the rows of their active queues as they are stored. Its cost does not depend on the pool.
+pub fn decode_without_dormant_rows(
+    table: &ReplicatedKvTable,
+) -> Result<BTreeMap<Arc<str>, StoredConsumer>, LogDecodeError> {
     let consumers = table.groups().map(|(name, group)| {
         check_name(name).map_err(|_| LogDecodeError::Field("name of a consumer"))?;
         Ok((Arc::clone(name), StoredConsumer::decode(group)?))
@@ -91,15 +111,9 @@ pub fn decode(table: &ReplicatedKvTable) -> Result<BTreeMap<Arc<str>, StoredCons
     consumers.collect()
 }
 
-/// Checks that the table is no larger than checkpoints can make it: each consumer has to fit into one checkpoint.
+/// Checks that the table is no larger than checkpoints can make it.
 pub(crate) fn check_size(table: &ReplicatedKvTable) -> Result<(), LogDecodeError> {
-    let fits = |group: &TableGroup| {
-        let sizes = group
-            .iter()
-            .map(|(key, value)| LENGTHS_BYTES + key.len() + value.len());
-        sizes.sum::<usize>() < CHANGES_BYTES_MAX - GROUP_HEADER_BYTES
-    };
-    let is_valid = table.groups().len() <= GROUPS_MAX && table.groups().all(|(_, group)| fits(group));
+    let is_valid = table.groups().len() <= GROUPS_MAX && table.bytes() <= TABLE_BYTES_MAX;
     is_valid
         .then_some(())
         .ok_or(LogDecodeError::Field("size of the table"))
@@ -111,6 +125,30 @@ impl StoredConsumer {
         let row = self.rows.get(self.settings.queue_of(subject));
         self.settings.selection().matches(subject)
             && (index > self.position || row.is_some_and(|row| row.next <= index))
+    }
+
+    /// Whether a row stands for an open queue, and is not left over from an unfinished round.
+    pub(crate) fn is_open(&self, subject: &str, row: &StoredQueueRow) -> bool {
+        let is_selected = self.settings.order == DeliveryOrder::Log
+            || crate::filter::matches(&self.settings.filter, subject);
+        row.next <= self.position && is_selected
+    }
+
+    /// Decodes the rows that [`decode_without_dormant_rows`] has left out of this consumer.
+    pub(crate) fn dormant_rows<'a>(
+        &'a self,
+        group: &'a TableGroup,
+    ) -> impl Iterator<Item = Result<(&'a str, StoredQueueRow), LogDecodeError>> {
+        let entries = group
+            .entries_from(&[DORMANT_QUEUE])
+            .map_while(|(key, value)| Some((key.strip_prefix(&[DORMANT_QUEUE])?, value)));
+        entries.map(|(subject, value)| {
+            let subject = decode_subject(subject)
+                .filter(|it| !self.rows.contains_key(*it) && !self.leases.contains_key(*it));
+            subject
+                .zip(StoredQueueRow::decode_dormant(value))
+                .ok_or(LogDecodeError::Field("queue of a consumer"))
+        })
     }
 
     /// The consumer needs no operation before this.
@@ -220,16 +258,10 @@ impl StoredConsumer {
                 values.insert(key(LEASE, subject), Some(lease.encode()));
             }
         }
-        let change = KvTableGroupChange {
+        KvTableGroupChange {
             name: Arc::clone(name),
             clears: before.is_none(),
             values,
-        };
-        // The removals and the new rows together may exceed an entry, but a whole consumer does not.
-        if before.is_some() && change.bytes() > CHANGES_BYTES_MAX {
-            self.change(name, None)
-        } else {
-            change
         }
     }
 
@@ -237,11 +269,11 @@ impl StoredConsumer {
         let settings = decode_settings(group);
         let position = group.get(POSITION).and_then(decode_index);
         let erasure = group.get(ERASURE).map_or(Some(OperationIndex(0)), decode_index);
-        let update = group.get(UPDATE).map(|value| PendingFilterUpdate::decode(value));
+        let update = group.get(UPDATE).map(PendingFilterUpdate::decode);
         let update = update.map(|update| update.ok_or(LogDecodeError::Field("update of a consumer")));
         let shortening = group
             .get(DELAY_REDUCTION)
-            .map(|value| PendingDeliveryDelayReduction::decode(value));
+            .map(PendingDeliveryDelayReduction::decode);
         let shortening =
             shortening.map(|it| it.ok_or(LogDecodeError::Field("requested delay of a consumer")));
         let mut stored = Self {
@@ -253,7 +285,10 @@ impl StoredConsumer {
             update: update.transpose()?,
             delay_reduction: shortening.transpose()?,
         };
-        for (key, value) in group {
+        let before_dormant = group
+            .entries()
+            .take_while(|(key, _)| key.first() < Some(&DORMANT_QUEUE));
+        for (key, value) in before_dormant.chain(group.entries_from(&[DORMANT_QUEUE + 1])) {
             if ![
                 SETTINGS,
                 POSITION,
@@ -264,7 +299,7 @@ impl StoredConsumer {
                 PAUSED,
                 LIMITS,
             ]
-            .contains(&&**key)
+            .contains(&key)
             {
                 let added = stored.add_value_of_queue(key, value);
                 added.ok_or(LogDecodeError::Field("queue of a consumer"))?;
@@ -276,46 +311,39 @@ impl StoredConsumer {
     /// Adds a row or a lease. Returns `None` if it is invalid, or if the queue already has one.
     fn add_value_of_queue(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let (kind, subject) = key.split_first()?;
-        let subject = str::from_utf8(subject).ok()?;
-        check_subject(subject).ok()?;
-        let subject = subject.into();
+        let subject = decode_subject(subject)?.into();
         let is_new = match *kind {
-            QUEUE => self
-                .rows
-                .insert(subject, StoredQueueRow::decode(value)?)
-                .is_none(),
-            WAITING_QUEUE => self
-                .rows
-                .insert(subject, StoredQueueRow::decode_with_wait(value)?)
-                .is_none(),
-            POSTPONED_QUEUE => self
-                .rows
-                .insert(subject, StoredQueueRow::decode_postponed(value)?)
-                .is_none(),
             LEASE => self.leases.insert(subject, StoredLease::decode(value)?).is_none(),
-            _ => false,
+            kind => self
+                .rows
+                .insert(subject, StoredQueueRow::decode(kind, value)?)
+                .is_none(),
         };
         is_new.then_some(())
     }
 }
 
 fn decode_settings(group: &TableGroup) -> Option<ValidatedConsumerSettings> {
-    let given = v1::ConsumerSettings::decode(&**group.get(SETTINGS)?).ok()?;
+    let given = v1::ConsumerSettings::decode(group.get(SETTINGS)?).ok()?;
     let mut settings = ValidatedConsumerSettings::new(String::new()).with(&given).ok()?;
-    settings.delay = group
-        .get(DELAY)
-        .map_or(Some(Duration::ZERO), |value| decode_delay(value))?;
+    settings.delay = group.get(DELAY).map_or(Some(Duration::ZERO), decode_delay)?;
     settings.earlier_delay = given.delay_milliseconds.map(Duration::from_millis);
     settings.is_paused = group.contains_key(PAUSED);
-    let limits = group.get(LIMITS).cloned().unwrap_or_default();
-    plant!(LimitsNotLoaded, let limits = Bytes::new());
+    let limits = group.get(LIMITS).unwrap_or_default();
+    plant!(LimitsNotLoaded, let limits = &[][..]);
     let limits = v1::ConsumerSettings::decode(limits).ok()?;
     settings.limits = DeliveryLimits::default().with(&limits).ok()?;
     Some(settings)
 }
 
-fn decode_index(value: &Bytes) -> Option<OperationIndex> {
-    let index = u64::from_le_bytes((**value).try_into().ok()?);
+fn decode_subject(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|subject| check_subject(subject).is_ok())
+}
+
+fn decode_index(value: &[u8]) -> Option<OperationIndex> {
+    let index = u64::from_le_bytes(value.try_into().ok()?);
     (index < u64::MAX).then_some(OperationIndex(index))
 }
 
@@ -329,6 +357,14 @@ fn row_key(subject: &str, row: &StoredQueueRow) -> Bytes {
 }
 
 fn row_kind(row: &StoredQueueRow) -> u8 {
+    if row.extent.is_some() {
+        DORMANT_QUEUE
+    } else {
+        wait_kind(row)
+    }
+}
+
+fn wait_kind(row: &StoredQueueRow) -> u8 {
     match row.wait {
         None => QUEUE,
         Some(wait) if wait.postponements > 0 => POSTPONED_QUEUE,

@@ -11,7 +11,7 @@ use raftlog_proto::v1::ConsumerFilter;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::ROW_BYTES;
+use super::{POSTPONED_QUEUE, QUEUE, ROW_BYTES, WAITING_QUEUE, wait_kind};
 use crate::filter;
 use crate::settings::{DELAY_MAX, LEASE_TIMEOUTS, milliseconds};
 use crate::worker_name::WorkerName;
@@ -30,12 +30,23 @@ pub struct StoredQueueRow {
     pub time: UnixMicros,
     /// The queue gets no lease until its owner retries it or drops its operation.
     pub is_parked: bool,
-    /// The number of failed attempts. It is stored for the oldest parked queues and for those with a `wait`, and is 0 for all others.
+    /// The number of failed attempts. It is stored for dormant queues, the oldest parked ones and those with a `wait`, and is otherwise 0.
     pub attempts: u32,
     /// Set if the queue has postponements, or its last failure began a long wait. The wait may have ended since.
     pub wait: Option<StoredRetryWait>,
     /// Why the last attempt has failed. It is stored only for the oldest queues that are parked or have a `wait`.
     pub error: String,
+    /// Set if the queue is dormant.
+    pub extent: Option<StoredQueueExtent>,
+}
+
+/// The operations that a dormant queue has up to the position: `span u32, depth u32`. It saves a new leader two reads for each queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredQueueExtent {
+    /// None of them is further than this after the row's `next`. `u32::MAX` sets no bound.
+    pub span: u32,
+    /// Their number, or 0 if it is unknown.
+    pub depth: u32,
 }
 
 /// The reason for a queue's latest wait. Only a failure is reported as a problem.
@@ -108,6 +119,11 @@ pub struct PendingDeliveryDelayReduction {
 impl StoredQueueRow {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(ROW_BYTES + self.error.len());
+        if let Some(extent) = self.extent {
+            out.put_u32_le(extent.span);
+            out.put_u32_le(extent.depth);
+            out.put_u8(wait_kind(self));
+        }
         if let Some(wait) = self.wait.filter(|wait| wait.postponements > 0) {
             out.put_u32_le(wait.postponements);
         }
@@ -124,13 +140,35 @@ impl StoredQueueRow {
         out.into()
     }
 
-    pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
+    /// Decodes the row of an active queue whose key begins with `kind`.
+    pub(super) fn decode(kind: u8, from: &[u8]) -> Option<Self> {
+        match kind {
+            QUEUE => Self::decode_without_wait(from),
+            WAITING_QUEUE => Self::decode_with_wait(from),
+            POSTPONED_QUEUE => Self::decode_postponed(from),
+            _ => None,
+        }
+    }
+
+    pub(super) fn decode_dormant(mut from: &[u8]) -> Option<Self> {
+        let extent = StoredQueueExtent {
+            span: from.try_get_u32_le().ok()?,
+            depth: from.try_get_u32_le().ok()?,
+        };
+        let (kind, rest) = from.split_first()?;
+        Some(Self {
+            extent: Some(extent),
+            ..Self::decode(*kind, rest)?
+        })
+    }
+
+    fn decode_without_wait(mut from: &[u8]) -> Option<Self> {
         let mut row = Self::decode_start(&mut from)?;
         str::from_utf8(from).ok()?.clone_into(&mut row.error);
         Some(row)
     }
 
-    pub(super) fn decode_with_wait(mut from: &[u8]) -> Option<Self> {
+    fn decode_with_wait(mut from: &[u8]) -> Option<Self> {
         let mut row = Self::decode_start(&mut from)?;
         let until = UnixMicros(from.try_get_u64_le().ok()?);
         let blamed = from.try_get_u32_le().ok()?;
@@ -150,7 +188,7 @@ impl StoredQueueRow {
         Some(row)
     }
 
-    pub(super) fn decode_postponed(mut from: &[u8]) -> Option<Self> {
+    fn decode_postponed(mut from: &[u8]) -> Option<Self> {
         let postponements = from.try_get_u32_le().ok().filter(|count| *count > 0)?;
         let mut row = Self::decode_with_wait(from)?;
         row.wait.as_mut()?.postponements = postponements;
@@ -166,6 +204,7 @@ impl StoredQueueRow {
             attempts: from.try_get_u32_le().ok()?,
             wait: None,
             error: String::new(),
+            extent: None,
         })
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn consumers(snapshot: &CompletedSnapshot, history: &HistoryReq
     let all = snapshot
         .table
         .as_ref()
-        .and_then(|table| stored::decode(table).ok());
+        .and_then(|table| stored::decode_without_dormant_rows(table).ok());
     let mut before_end: Vec<_> = all
         .into_iter()
         .flatten()

@@ -22,6 +22,7 @@ use crate::consumer::parts::limiter::has_free_slot;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, truncated};
 use crate::consumer::parts::queues::TIMED_LISTS;
+use crate::consumer::parts::retry_limit::FailingRetryLimit;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::settings::{ValidatedConsumerSettings, WAIT_MAX, milliseconds};
@@ -45,6 +46,7 @@ pub(crate) struct AckHandler<'a> {
     pending: &'a mut ConsumerBacklogCounter,
     tokens: &'a mut LeaseTokenIssuer,
     fairness: &'a mut DispatchFairness,
+    retry_limit: &'a mut FailingRetryLimit,
     exclusions: &'a mut WorkerSubjectExclusions,
     schedule: &'a mut ConsumerWakeupSchedule,
 }
@@ -57,6 +59,7 @@ impl<'a> AckHandler<'a> {
             pending: &mut consumer.pending,
             tokens: &mut consumer.tokens,
             fairness: &mut consumer.fairness,
+            retry_limit: &mut consumer.retry_limit,
             exclusions: &mut consumer.exclusions,
             schedule: &mut consumer.schedule,
         }
@@ -89,7 +92,7 @@ impl<'a> AckHandler<'a> {
             )?;
         }
         self.schedule.activate(now, self.backlog);
-        self.fairness.account_retries(now, self.backlog, context);
+        self.fairness.account_retries(now, self.backlog);
         let postponed = acks.iter().any(|ack| postponement_of(ack, context).is_some());
         let mut lost = Vec::new();
         for ack in acks {
@@ -152,7 +155,11 @@ impl<'a> AckHandler<'a> {
         let is_extended = self.backlog.queues.edit(subject, |queue| {
             let may_run = queue.is_leased() || has_slot;
             if may_run {
+                let is_retry = queue.is_retry();
                 let done = queue.finish(now, OperationIndex(ack.done_through));
+                if is_retry && done > 0 {
+                    self.retry_limit.retry_succeeded();
+                }
                 self.pending.record_done(done);
             }
             let lease = queue.lease.as_ref()?;
@@ -203,7 +210,14 @@ impl<'a> AckHandler<'a> {
         let ready = self.backlog.queues.next_turn();
         let settings = self.settings;
         self.backlog.queues.edit(subject, |queue| {
+            let is_retry = queue.is_retry();
             let done = queue.finish(now, through);
+            match action {
+                _ if !is_retry => {}
+                _ if done > 0 => self.retry_limit.retry_succeeded(),
+                LeaseAction::Release => self.retry_limit.retry_released(),
+                _ => self.retry_limit.retry_failed(),
+            }
             self.pending.record_done(done);
             let has_operations = queue.has_leased_operations();
             // The HTTP API turns `done_through` without an action into a release. If that finishes all operations of the lease, the

@@ -37,6 +37,7 @@ impl<'a> ConsumerCheckpointHandler<'a> {
     /// Ends the holds of the commands up to this number, which are committed.
     pub(crate) fn commands_committed(&mut self, committed: u64) {
         self.checkpoints.end_hold(committed, self.schedule);
+        self.backlog.queues.committed_command = committed;
         let has_released = self
             .backlog
             .queues

@@ -4,6 +4,7 @@
 //! checkpoint can undo it. The consumer or the queues that it has changed are **held**: they get no lease until the command is committed.
 //! If it never is, the epoch ends, and the change is discarded with the rest of the memory.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -21,8 +22,8 @@ use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
+use crate::filter;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::{ConsumerContext, filter};
 
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
@@ -59,7 +60,6 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
         now: MonotonicTime,
         command: u64,
         request: &v1::RetryQueuesRequest,
-        context: &ConsumerContext,
     ) -> Result<u32, ConsumerRejection> {
         require(
             request.all == request.subjects.is_empty(),
@@ -81,8 +81,13 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             };
             has_failed && (request.all || subjects.contains(subject))
         };
-        let selected = self.backlog.queues.select(waits);
-        self.fairness.account_retries(now, self.backlog, context);
+        let queues = &self.backlog.queues;
+        let selected = if request.all {
+            queues.select_with(queues.dormant.all(), waits)
+        } else {
+            queues.select_with(subjects.iter().filter_map(|it| queues.dormant.get(it)), waits)
+        };
+        self.fairness.account_retries(now, self.backlog);
         for subject in &selected {
             self.hold_queue(command, subject);
             self.backlog.queues.edit(subject, OpenQueue::clear_failures);
@@ -98,7 +103,6 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
         now: MonotonicTime,
         command: u64,
         request: &v1::DropOperationsRequest,
-        context: &ConsumerContext,
     ) -> Result<v1::DropOperationsResponse, ConsumerRejection> {
         require(
             (1..=SELECTED_MAX).contains(&request.indexes.len()),
@@ -115,14 +119,18 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             let emptied_at = queue.running_lease().and_then(|lease| lease.emptied_at);
             request.force && emptied_at.is_some_and(|index| indexes.contains(&index))
         };
-        let selected = self
-            .backlog
-            .queues
-            .select(|_, queue| has_operation(queue) || has_emptied_lease(queue));
+        let queues = &self.backlog.queues;
+        let dormant = indexes
+            .iter()
+            .flat_map(|index| queues.dormant.between(*index, *index));
+        let selected = queues.select_with(dormant, |_, queue| {
+            has_operation(queue) || has_emptied_lease(queue)
+        });
         let mut dropped = Vec::new();
-        self.fairness.account_retries(now, self.backlog, context);
+        self.fairness.account_retries(now, self.backlog);
         for subject in &selected {
-            let queue = self.backlog.queues.get(subject);
+            let found = self.backlog.queues.find(subject).map(Cow::into_owned);
+            let queue = found.as_ref();
             let drops = queue.is_some_and(has_operation);
             dropped.extend(queue.map(|queue| {
                 if drops {
@@ -157,6 +165,7 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             queue.empty_lease();
             queue.skip_through(last);
             queue.depth.count -= 1;
+            queue.depth.is_tracked &= gone.is_none();
             gone.is_some()
         });
         self.pending.record_done(1);
@@ -174,20 +183,19 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
         now: MonotonicTime,
         command: u64,
         request: &v1::RedeliverRequest,
-        context: &ConsumerContext,
     ) -> Result<u32, ConsumerRejection> {
         self.check_redelivery(request)?;
         let subject: Arc<str> = request.subject.as_str().into();
         let from = OperationIndex(request.from_index);
         let held = ActiveDeliveryQueueState::Held { command };
-        let open = self.backlog.queues.get(&subject);
+        let found = self.backlog.queues.find(&subject).map(Cow::into_owned);
+        let open = found.as_ref();
+        if open.is_none() && self.backlog.queues.lacks_active_room_for(&subject) {
+            self.backlog.queues.suspend_idle();
+        }
         plant!(RedeliveryIgnoresLease if open.is_some_and(|it| from >= it.next), return Ok(0));
         match open {
-            None if self
-                .backlog
-                .queues
-                .has_room_for(&subject, context.limits.queues_max) =>
-            {
+            None if self.backlog.queues.has_room_for(&subject) => {
                 let mut queue = OpenQueue::new(held, from, UnixMicros::default(), self.backlog.position());
                 queue.is_unserved = self.backlog.is_unserved(&subject);
                 self.backlog.queues.open(&subject, queue);
@@ -195,7 +203,7 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             None => return Err(ConsumerRejection::TooManyQueues(self.name.to_string())),
             Some(queue) if from >= queue.next && !is_in_lease(queue, from) => return Ok(0),
             Some(_) => {
-                self.fairness.account_retries(now, self.backlog, context);
+                self.fairness.account_retries(now, self.backlog);
                 self.backlog
                     .queues
                     .edit(&subject, |queue| rewind_to(queue, from, held));
@@ -274,6 +282,7 @@ fn rewind_to(queue: &mut OpenQueue, from: OperationIndex, held: ActiveDeliveryQu
     }
     if from < queue.next {
         queue.next = from;
+        queue.depth.is_tracked = false;
         queue.time = UnixMicros::default();
         queue.retained_from = None;
         // The failures were those of a later operation.

@@ -20,6 +20,7 @@ use crate::consumer::parts::prefetch::PrefetchPolicy;
 use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls, pull_response};
 use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
 use crate::consumer::parts::reservations::LastAttemptWorkerReservations;
+use crate::consumer::parts::retry_limit::FailingRetryLimit;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::consumer::{Consumer, delay};
@@ -47,6 +48,7 @@ pub(crate) struct LeaseDispatcher<'a> {
     pulls: &'a mut WaitingPulls,
     tokens: &'a mut LeaseTokenIssuer,
     fairness: &'a mut DispatchFairness,
+    retry_limit: &'a mut FailingRetryLimit,
     limiter: &'a mut LeaseLimiter,
     workers: &'a mut WorkerRegistry,
     reservations: &'a mut LastAttemptWorkerReservations,
@@ -63,6 +65,7 @@ impl<'a> LeaseDispatcher<'a> {
             pulls: &mut consumer.pulls,
             tokens: &mut consumer.tokens,
             fairness: &mut consumer.fairness,
+            retry_limit: &mut consumer.retry_limit,
             limiter: &mut consumer.limiter,
             workers: &mut consumer.workers,
             reservations: &mut consumer.reservations,
@@ -151,7 +154,7 @@ impl<'a> LeaseDispatcher<'a> {
             &mut skipped.first_attempts,
             context,
         );
-        if first_attempt.is_none() && !self.backlog.can_open(context) {
+        if first_attempt.is_none() && !self.backlog.can_open() {
             // Look for a queue to open behind the matches of the open ones.
             self.backlog.pass_open_queues(budget, CacheFullPolicy::Pass);
         }
@@ -162,7 +165,7 @@ impl<'a> LeaseDispatcher<'a> {
             if self.backlog.wait_if_scheduled(&subject, due_through) {
                 continue;
             }
-            let wanted = self.fill_queue(&subject, pull, budget, context);
+            let wanted = self.fill_queue(&subject, pull, budget);
             bytes += LEASE_BYTES + subject.len();
             let queue = self.backlog.queues.get(&subject);
             let cached = queue.into_iter().flat_map(|queue| &queue.cached);
@@ -210,17 +213,22 @@ impl<'a> LeaseDispatcher<'a> {
             since: pull.wall_time_at(now),
             timeout: self.settings.lease_timeout,
         };
-        self.backlog.queues.edit(subject, |queue| v1::Lease {
-            token,
-            subject: subject.to_string(),
-            attempt: queue.failures.saturating_add(1),
-            postponements: queue.postponements,
-            operations: queue.lease(now, terms, count),
+        self.backlog.queues.edit(subject, |queue| {
+            if queue.is_retry() {
+                self.retry_limit.retry_began();
+            }
+            v1::Lease {
+                token,
+                subject: subject.to_string(),
+                attempt: queue.failures.saturating_add(1),
+                postponements: queue.postponements,
+                operations: queue.lease(now, terms, count),
+            }
         })
     }
 
     /// Moves the position past the next matches for as long as the pull may not take them, and opens their queues for other workers.
-    fn pass_matches_of_others(&mut self, pull: &WaitingPull, budget: usize, context: &ConsumerContext) {
+    fn pass_matches_of_others(&mut self, pull: &WaitingPull, budget: usize) {
         while self.settings.order == DeliveryOrder::Subject
             && self
                 .backlog
@@ -228,14 +236,14 @@ impl<'a> LeaseDispatcher<'a> {
                 .first()
                 .is_some_and(|first| !self.eligibility().may_take(pull, first))
         {
-            if self.backlog.can_open(context) {
+            if self.backlog.can_open() {
                 let has_room = self.backlog.queues.cached_bytes() < budget / PASSED_DIVISOR;
                 self.backlog.pass(if has_room {
                     BacklogOperationPlacement::InCache
                 } else {
                     BacklogOperationPlacement::OnlyInLog
                 });
-            } else if self.backlog.is_table_full(context) {
+            } else if self.backlog.is_table_full() {
                 return;
             }
             self.backlog.pass_open_queues(budget, CacheFullPolicy::Pass);
@@ -256,8 +264,8 @@ impl<'a> LeaseDispatcher<'a> {
             PullLeaseAllowance::LastAttempt(subject) => return Some(subject),
             PullLeaseAllowance::Others { suspect } => suspect,
         };
-        self.pass_matches_of_others(pull, budget, context);
-        let can_open = self.backlog.can_open(context)
+        self.pass_matches_of_others(pull, budget);
+        let can_open = self.backlog.can_open()
             && self
                 .backlog
                 .read_ahead
@@ -276,7 +284,11 @@ impl<'a> LeaseDispatcher<'a> {
             &mut skipped.retries,
             context,
         );
-        let retry = retry.into_iter().chain(suspect).min();
+        let retry = retry
+            .into_iter()
+            .chain(suspect)
+            .min()
+            .filter(|_| self.retry_limit.permits_retry());
         let retry =
             retry.filter(|_| self.fairness.is_within_retry_budget(self.backlog) || !first_attempts_wait);
         let ready_longest = first_attempt.into_iter().chain(retry).min();
@@ -293,13 +305,7 @@ impl<'a> LeaseDispatcher<'a> {
 
     /// Moves the position on until the queue has cached enough operations for a lease, or no more can be cached. The matches of other
     /// queues on the way are passed too. Returns the maximum number of operations for the lease.
-    fn fill_queue(
-        &mut self,
-        subject: &Arc<str>,
-        pull: &WaitingPull,
-        budget: usize,
-        context: &ConsumerContext,
-    ) -> usize {
+    fn fill_queue(&mut self, subject: &Arc<str>, pull: &WaitingPull, budget: usize) -> usize {
         let has_rate = self.settings.limits.max_rate.is_some();
         plant!(RateCountsLeases, let has_rate = false);
         while let Some(queue) = self.backlog.queues.get(subject) {
@@ -309,7 +315,7 @@ impl<'a> LeaseDispatcher<'a> {
             let wants_more = queue.cached.len() < pull.operations_max
                 && queue.is_complete()
                 && self.backlog.read_ahead.has_queue(subject);
-            // The queue of the next match, if it is open.
+            // The queue of the next match, if it is active.
             let next = self
                 .backlog
                 .read_ahead
@@ -317,7 +323,7 @@ impl<'a> LeaseDispatcher<'a> {
                 .and_then(|first| self.backlog.queues.get(&first.queue));
             if !wants_more
                 || self.backlog.queues.cached_bytes() >= budget / PASSED_DIVISOR
-                || (next.is_none() && !self.backlog.can_open(context))
+                || (next.is_none() && self.backlog.is_table_full())
             {
                 break;
             }

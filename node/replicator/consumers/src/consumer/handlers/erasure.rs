@@ -74,8 +74,13 @@ impl<'a> ConsumerErasureHandler<'a> {
                     .iter()
                     .filter_map(|it| ErasureSelection::decode(OperationIndex(it.index), &it.data))
                 {
-                    self.apply_erasure(now, &erasure);
-                    self.clear_errors_of_batches(&erasure);
+                    let dormant = self
+                        .backlog
+                        .queues
+                        .select_dormant(|row| may_concern(&erasure, row.subject(), row.next, row.last));
+                    self.forget_depths(&erasure, &dormant);
+                    self.apply_erasure(now, &erasure, &dormant);
+                    self.clear_errors_of_batches(&erasure, &dormant);
                 }
                 self.erasures.mark_applied(through);
             }
@@ -88,7 +93,25 @@ impl<'a> ConsumerErasureHandler<'a> {
         self.checkpoints.note_worker_changes();
     }
 
-    fn apply_erasure(&mut self, now: MonotonicTime, erasure: &ErasureSelection) {
+    /// The queues that meet a condition, among the active ones and these dormant ones.
+    fn select(&self, dormant: &[Arc<str>], condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
+        let queues = &self.backlog.queues;
+        queues.select_with(dormant.iter().filter_map(|it| queues.dormant.get(it)), condition)
+    }
+
+    /// Has the queues that may have lost operations counted again.
+    fn forget_depths(&mut self, erasure: &ErasureSelection, dormant: &[Arc<str>]) {
+        for subject in self.select(dormant, |subject, queue| {
+            may_concern(erasure, subject, queue.next, queue.last)
+        }) {
+            self.backlog
+                .queues
+                .edit(&subject, |queue| queue.depth.is_tracked = false);
+        }
+        self.pending.tracked_depths_changed();
+    }
+
+    fn apply_erasure(&mut self, now: MonotonicTime, erasure: &ErasureSelection, dormant: &[Arc<str>]) {
         let order = self.settings.order;
         let concerns_filter = self.may_match(erasure);
         let concerns = |subject: &str, queue: &OpenQueue| {
@@ -105,7 +128,7 @@ impl<'a> ConsumerErasureHandler<'a> {
             let mut seen = leased.map(|(index, _)| *index).chain([first]);
             is_named || seen.any(|index| erasure.has_index_in(index, index))
         };
-        for subject in self.backlog.queues.select(concerns) {
+        for subject in self.select(dormant, concerns) {
             let ready = self.backlog.queues.next_turn();
             self.backlog.queues.edit(&subject, |queue| {
                 queue.error.clear();
@@ -125,11 +148,11 @@ impl<'a> ConsumerErasureHandler<'a> {
     }
 
     /// An error may quote any operation of a lease that has ended, and not only the first. The queue keeps its failures.
-    fn clear_errors_of_batches(&mut self, erasure: &ErasureSelection) {
+    fn clear_errors_of_batches(&mut self, erasure: &ErasureSelection, dormant: &[Arc<str>]) {
         let may_quote = |_: &str, queue: &OpenQueue| {
             !queue.error.is_empty() && erasure.has_index_in(queue.next, queue.leased_through)
         };
-        for subject in self.backlog.queues.select(may_quote) {
+        for subject in self.select(dormant, may_quote) {
             self.backlog.queues.edit(&subject, |queue| queue.error.clear());
         }
     }
@@ -163,10 +186,21 @@ impl<'a> ConsumerErasureHandler<'a> {
     }
 }
 
+/// Whether an erasure may concern the queue of a subject that has operations from `next` to `last`.
+fn may_concern(
+    erasure: &ErasureSelection,
+    subject: &str,
+    next: OperationIndex,
+    last: OperationIndex,
+) -> bool {
+    erasure.matches_subject(subject) || (next <= last && erasure.has_index_in(next, last))
+}
+
 /// Lets a queue without a running lease begin again with its next operation that is not erased.
 fn restart_queue(queue: &mut OpenQueue, ready: ActiveDeliveryQueueState) {
     queue.lease = None;
     queue.clear_failures();
+    queue.depth.is_tracked = false;
     queue.rewind();
     if matches!(
         queue.state,

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::table::TableGroup;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -38,11 +40,12 @@ impl<'a> ConsumerQueueLoader<'a> {
         let mut rows: Vec<_> = stored
             .rows
             .iter()
-            .filter(|(_, row)| row.next <= stored.position)
+            .filter(|(subject, row)| stored.is_open(subject, row))
             .collect();
         rows.sort_by_key(|(_, row)| row.next);
         for (subject, row) in rows {
-            self.load_queue(now, subject, row, context);
+            let queue = self.queue_of(now, row, context);
+            self.backlog.queues.open(subject, queue);
         }
         for (subject, lease) in &stored.leases {
             plant!(LeasesNotInherited, continue);
@@ -60,13 +63,28 @@ impl<'a> ConsumerQueueLoader<'a> {
         self.erasures.mark_applied(stored.erasure);
     }
 
-    fn load_queue(
+    /// Restores the dormant queues of the consumer's group. They are decoded one by one, which keeps the peak of memory low.
+    pub(crate) fn load_dormant(
         &mut self,
         now: MonotonicTime,
-        subject: &Arc<str>,
-        row: &StoredQueueRow,
+        stored: &StoredConsumer,
+        group: &TableGroup,
         context: &ConsumerContext,
-    ) {
+    ) -> Result<(), LogDecodeError> {
+        for dormant in stored.dormant_rows(group) {
+            let (subject, row) = dormant?;
+            if stored.is_open(subject, &row) {
+                let queue = self.queue_of(now, &row, context);
+                self.backlog.queues.load_dormant(subject, &queue, &row);
+            } else {
+                plant!(LeftoverRowStays, continue);
+                self.backlog.queues.dormant.note_outdated(subject, row.next);
+            }
+        }
+        Ok(())
+    }
+
+    fn queue_of(&mut self, now: MonotonicTime, row: &StoredQueueRow, context: &ConsumerContext) -> OpenQueue {
         let mut queue = OpenQueue::new(
             self.backlog.queues.next_turn(),
             row.next,
@@ -74,9 +92,17 @@ impl<'a> ConsumerQueueLoader<'a> {
             self.backlog.position(),
         );
         queue.is_unchecked = self.settings.order == DeliveryOrder::Log;
+        // After an unfinished round, an extent may reach beyond the position.
+        if let Some(extent) = row.extent.filter(|extent| extent.span < u32::MAX)
+            && u64::from(extent.span) <= queue.last.since(row.next)
+        {
+            queue.last = row.next + u64::from(extent.span);
+            queue.depth.count = extent.depth.into();
+            queue.depth.is_tracked = extent.depth > 0;
+        }
         // A row does not say where the last lease has ended.
         queue.leased_through = queue.last;
-        if row.is_parked || row.wait.is_some() {
+        if row.is_parked || row.wait.is_some() || row.attempts > 0 {
             queue.single_through = row.next;
             queue.failures = row.attempts;
             queue.error.clone_from(&row.error);
@@ -95,7 +121,7 @@ impl<'a> ConsumerQueueLoader<'a> {
                 until: now + left.unwrap_or_default().min(WAIT_MAX),
             };
         }
-        self.backlog.queues.open(subject, queue);
+        queue
     }
 
     /// Continues a lease of the previous epoch, and begins its timeouts again. A lease that does not fit its row is lost.

@@ -9,6 +9,7 @@ pub(super) mod dispatch;
 mod eligibility;
 pub(crate) mod erasure;
 pub(super) mod loading;
+pub(crate) mod pool;
 pub(crate) mod pulls;
 pub(super) mod refill;
 pub(super) mod scan;

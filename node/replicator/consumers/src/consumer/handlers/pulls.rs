@@ -139,7 +139,7 @@ impl<'a> PullHandler<'a> {
         self.pulls.respond_if(is_abandoned, &Ok(empty), context);
         self.exclusions
             .remove_if(|exclusion| exclusion.worker == *worker && abandoned.contains(&exclusion.pull));
-        self.fairness.account_retries(now, self.backlog, context);
+        self.fairness.account_retries(now, self.backlog);
         let never_arrived = |_: &str, queue: &OpenQueue| {
             let terms = queue.running_lease().map(|lease| &lease.grant);
             terms.is_some_and(|terms| terms.worker == *worker && abandoned.contains(&terms.pull))

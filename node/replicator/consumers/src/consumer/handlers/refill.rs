@@ -22,6 +22,9 @@ use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight};
 use crate::settings::ValidatedConsumerSettings;
 
+/// When a large table recovers, and more than this many retries lack their operations, one read for all of them is tried first.
+const BULK_RETRIES_MIN: usize = 128;
+
 pub(crate) struct ConsumerQueueRefillHandler<'a> {
     gives_leases: bool,
     settings: &'a ValidatedConsumerSettings,
@@ -116,10 +119,12 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
             DeliveryQueueSchedulingClass::Reading,
             DeliveryQueueSchedulingClass::LeasedFirstAttempt,
         ]);
-        if reads_ahead
-            && queues.list(DeliveryQueueSchedulingClass::Unread).len() > REFILLS_MAX
-            && self.reads.may_refill_all()
-        {
+        let has_many = if queue.is_retry() {
+            queue.retained_from.is_none() && cached < budget && self.refills_retries_in_bulk()
+        } else {
+            reads_ahead && queues.list(DeliveryQueueSchedulingClass::Unread).len() > REFILLS_MAX
+        };
+        if has_many && self.reads.may_refill_all() {
             self.reads.begin_refill_all();
             let to = Some(self.backlog.position());
             return Some(self.reads.request(
@@ -137,6 +142,12 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
             ONE_OPERATION_BYTES
         };
         Some(self.refill(subject, from..=last, bytes))
+    }
+
+    fn refills_retries_in_bulk(&self) -> bool {
+        let queues = &self.backlog.queues;
+        !queues.dormant.is_empty()
+            && queues.list(DeliveryQueueSchedulingClass::UnreadRetry).len() > BULK_RETRIES_MIN
     }
 
     /// Returns the refill of a single queue, and counts it as in progress.
@@ -214,8 +225,11 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
         let budget = self.reads.budget();
         let count = operations.len();
         let mut used = 0;
+        let takes_retries = self.refills_retries_in_bulk();
         let continues = |_: &str, queue: &OpenQueue| {
-            queue.is_healthy()
+            let is_ready =
+                matches!(queue.state, ActiveDeliveryQueueState::Ready { .. }) && !queue.is_unserved;
+            (queue.is_healthy() || (takes_retries && is_ready))
                 && queue.retained_from.is_none()
                 && !queue.is_complete()
                 && queue.read_through + 1 >= from

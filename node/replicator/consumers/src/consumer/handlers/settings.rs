@@ -81,7 +81,14 @@ impl<'a> ConsumerSettingsHandler<'a> {
 
     /// Returns the number of discarded queues.
     fn discard_queues_outside_filter(&mut self) -> usize {
-        let mut discarded = 0;
+        let outside = self
+            .backlog
+            .queues
+            .select_dormant(|row| !filter::matches(&self.settings.filter, row.subject()));
+        for subject in &outside {
+            self.backlog.queues.close(subject);
+        }
+        let mut discarded = outside.len();
         let position = self.backlog.position();
         for subject in self.backlog.queues.select(|_, _| true) {
             let is_outside = !filter::matches(&self.settings.filter, &subject);
@@ -101,6 +108,7 @@ impl<'a> ConsumerSettingsHandler<'a> {
                 plant!(UpdateEndsLease, return true);
                 queue.empty_lease();
                 queue.skip_through(queue.last);
+                queue.depth.is_tracked = false;
                 !queue.is_leased()
             });
             if closes == Some(true) {

@@ -10,7 +10,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::queue::{ActiveDeliveryQueueState, CachedOperation, OpenQueue};
-use super::queues::{ActiveDeliveryQueueTable, DeliveryQueueSchedulingClass};
+use super::queues::{ActiveDeliveryQueueTable, DeliveryQueueSchedulingClass, QueueAllowance};
 use super::read_ahead::ReadAheadBuffer;
 use crate::api::ConsumerRejection;
 use crate::consumer::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
@@ -65,11 +65,16 @@ pub(crate) struct DeliveryBacklog {
 }
 
 impl DeliveryBacklog {
-    pub(crate) fn new(order: DeliveryOrder, position: OperationIndex) -> Self {
+    pub(crate) fn new(order: DeliveryOrder, position: OperationIndex, queues_max: usize) -> Self {
+        let mut queues = ActiveDeliveryQueueTable::default();
+        queues.allowance = QueueAllowance {
+            queues_max,
+            places: 0,
+        };
         Self {
             order,
             read_ahead: ReadAheadBuffer::after(position),
-            queues: ActiveDeliveryQueueTable::default(),
+            queues,
             served_filters: Vec::new(),
             wanted_through: OperationIndex(0),
             gap: None,
@@ -151,11 +156,14 @@ impl DeliveryBacklog {
 
     /// Moves the position past the next matches for as long as their queues are open.
     pub(crate) fn pass_open_queues(&mut self, budget: usize, when_full: CacheFullPolicy) {
-        while let Some(queue) = self
-            .read_ahead
-            .first()
-            .and_then(|first| self.queues.get(&first.queue))
-        {
+        while let Some(first) = self.read_ahead.first() {
+            let Some(queue) = self.queues.get(&first.queue) else {
+                if self.queues.dormant.get(&first.queue).is_none() {
+                    return;
+                }
+                self.pass(BacklogOperationPlacement::OnlyInLog);
+                continue;
+            };
             let would_cache = queue.is_complete() && queue.is_healthy() && budget > 0;
             let is_long = queue.cached_bytes >= budget / ONE_QUEUE_DIVISOR;
             let is_full = self.queues.cached_bytes() >= budget / PASSED_DIVISOR;
@@ -202,7 +210,7 @@ impl DeliveryBacklog {
         };
         let subject = Arc::clone(&first.queue);
         let index = first.index();
-        if !self.queues.all().contains_key(&subject) {
+        if !self.queues.contains(&subject) {
             let mut queue = OpenQueue::new(
                 self.queues.next_turn(),
                 index,
@@ -210,6 +218,7 @@ impl DeliveryBacklog {
                 index - 1,
             );
             queue.is_unserved = self.is_unserved(&subject);
+            queue.depth.is_tracked = true;
             self.queues.open(&subject, queue);
         }
         self.has_passed_match = true;
@@ -227,24 +236,32 @@ impl DeliveryBacklog {
             queue.last = index;
             queue.depth.count += 1;
         });
+        if self.lacks_active_room() {
+            self.queues.suspend_idle();
+        }
+    }
+
+    /// Whether the queue of the next match could be opened if others became dormant.
+    pub(crate) fn lacks_active_room(&self) -> bool {
+        let lacks_room = |first: &CachedOperation| self.queues.lacks_active_room_for(&first.queue);
+        self.read_ahead.first().is_some_and(lacks_room) && self.unopened_queue().is_some()
     }
 
     /// The queue of the next match, if it is not open.
     pub(crate) fn unopened_queue(&self) -> Option<&str> {
         let queue = &*self.read_ahead.first()?.queue;
-        (!self.queues.all().contains_key(queue)).then_some(queue)
+        (!self.queues.contains(queue)).then_some(queue)
     }
 
     /// Whether the next match belongs to a queue that is not open, and can be opened.
-    pub(crate) fn can_open(&self, context: &ConsumerContext) -> bool {
-        let queues_max = context.limits.queues_max;
+    pub(crate) fn can_open(&self) -> bool {
         self.unopened_queue()
-            .is_some_and(|queue| self.queues.has_room_for(queue, queues_max))
+            .is_some_and(|queue| self.queues.has_room_for(queue))
     }
 
     /// Whether the position waits because the queue of the next match cannot be opened.
-    pub(crate) fn is_table_full(&self, context: &ConsumerContext) -> bool {
-        self.unopened_queue().is_some() && !self.can_open(context)
+    pub(crate) fn is_table_full(&self) -> bool {
+        self.unopened_queue().is_some() && !self.can_open()
     }
 
     /// Whether a ready queue waits for a refill of its next operation, which need not have begun. Queues whose next operation is gone do
@@ -322,7 +339,10 @@ impl DeliveryBacklog {
             return false;
         }
         self.served_filters = served;
-        for subject in self.queues.select(|_, _| true) {
+        let dormant = self
+            .queues
+            .select_dormant(|row| row.is_unserved != self.is_unserved(row.subject()));
+        for subject in self.queues.select(|_, _| true).into_iter().chain(dormant) {
             let is_unserved = self.is_unserved(&subject);
             self.queues.edit(&subject, |queue| {
                 if is_unserved && !queue.is_leased() {

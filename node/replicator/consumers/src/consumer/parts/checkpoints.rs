@@ -1,14 +1,18 @@
-//! A consumer's part of a checkpoint: the difference between its stored state and its state in memory.
+//! A consumer's part of a checkpoint: the difference between its stored state and its state in memory. With dormant queues, the
+//! difference is stored by a [round](crate::stored::round).
 
 use std::sync::Arc;
 
-use raftlog_application::table::KvTableGroupChange;
+use raftlog_application::table::{CHANGES_BYTES_MAX, KvTableGroupChange};
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::DeliveryBacklog;
+use super::dormant::OutdatedDormantRows;
 use super::schedule::ConsumerWakeupSchedule;
 use crate::stored::StoredConsumer;
+use crate::stored::round::CheckpointRoundParts;
 
 /// The changes of a consumer since its last checkpoint, besides those of its backlog.
 #[derive(Debug, Default)]
@@ -28,6 +32,16 @@ enum QueueLeaseHandoverState {
     Stored,
 }
 
+/// A round whose last checkpoint was not sent yet.
+#[derive(Debug)]
+struct RunningCheckpointRound {
+    parts: CheckpointRoundParts,
+    /// The state when the round began, without dormant queues.
+    target: StoredConsumer,
+    outdated: OutdatedDormantRows,
+    has_command: bool,
+}
+
 /// Knows the stored state of a consumer. A change stays due until a checkpoint has taken it.
 #[derive(Debug)]
 pub(crate) struct ConsumerCheckpointTracker {
@@ -37,9 +51,10 @@ pub(crate) struct ConsumerCheckpointTracker {
     handover: QueueLeaseHandoverState,
     /// While the stored position is before this operation, each move of the position is stored.
     store_through: OperationIndex,
-    /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
-    /// whole consumer.
+    /// The state after the last complete round, which need not be committed yet, without dormant queues. If it is `None`, the next
+    /// checkpoint replaces the whole consumer.
     stored: Option<StoredConsumer>,
+    round: Option<RunningCheckpointRound>,
     /// When a checkpoint last took a change of this consumer. Before the first, it is the time when the consumer was created, loaded or
     /// reset.
     stored_at: MonotonicTime,
@@ -53,6 +68,7 @@ impl ConsumerCheckpointTracker {
             handover: QueueLeaseHandoverState::NotBegun,
             store_through: OperationIndex(0),
             stored: None,
+            round: None,
             stored_at: now,
         }
     }
@@ -69,9 +85,23 @@ impl ConsumerCheckpointTracker {
         self.stored_at
     }
 
-    /// Whether a command waits for the next checkpoint.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.stored.is_some()
+    }
+
+    pub(crate) fn is_within_round(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// Keeps the round of the consumer before a reset: a planted bug.
+    pub(crate) fn inherit_round(&mut self, earlier: Self) {
+        self.round = earlier.round;
+    }
+
+    /// Whether a command waits for a further checkpoint.
     pub(crate) fn has_command(&self) -> bool {
-        self.dirty.has_command
+        plant!(CommandAnsweredWithinRound, return self.dirty.has_command);
+        self.dirty.has_command || self.round.as_ref().is_some_and(|round| round.has_command)
     }
 
     pub(crate) fn note_command(&mut self) {
@@ -126,6 +156,8 @@ impl ConsumerCheckpointTracker {
         self.dirty.has_command
             || self.dirty.has_worker_changes
             || backlog.queues.is_edited
+            || backlog.queues.dormant.has_changes()
+            || self.is_within_round()
             || self.is_handover_due()
             || self.is_position_due(backlog)
     }
@@ -139,13 +171,15 @@ impl ConsumerCheckpointTracker {
     }
 
     /// Returns the consumer's change for a checkpoint, and from then on counts it as stored. Returns `None` if nothing has to be stored,
-    /// or if the change exceeds `bytes_left`. In the latter case, [`Self::may_have_changed`] stays true.
+    /// or if the change exceeds `bytes_left`. In the latter case, [`Self::may_have_changed`] stays true. The change may be the
+    /// first of a round with parts of `part_bytes`, which [`Self::continue_round`] goes on with.
     pub(crate) fn take_change(
         &mut self,
         now: MonotonicTime,
         name: &Arc<str>,
         current: StoredConsumer,
         bytes_left: usize,
+        part_bytes: usize,
         backlog: &mut DeliveryBacklog,
     ) -> Option<KvTableGroupChange> {
         let differs = |stored: &StoredConsumer| {
@@ -158,21 +192,67 @@ impl ConsumerCheckpointTracker {
         };
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
         let is_due = self.dirty.has_command
+            || backlog.queues.dormant.has_changes()
             || self.is_position_due(backlog)
             || self.stored.as_ref().is_none_or(differs);
-        let change = is_due.then(|| current.change(name, self.stored.as_ref()));
-        if change.as_ref().is_some_and(|change| change.bytes() > bytes_left) {
+        if !is_due {
+            self.mark_taken(backlog);
             return None;
         }
-        if is_due {
-            self.stored = Some(current);
-            self.stored_at = now;
+        let change = current.change(name, self.stored.as_ref());
+        let dormant = &mut backlog.queues.dormant;
+        let is_within_share = dormant.is_empty() && !dormant.has_changes();
+        if is_within_share {
+            // The removals and the new rows together may exceed an entry, but a share does not.
+            let whole = (change.bytes() > CHANGES_BYTES_MAX).then(|| current.change(name, None));
+            let bytes = whole.as_ref().unwrap_or(&change).bytes();
+            if bytes <= bytes_left {
+                self.stored = Some(current);
+                self.stored_at = now;
+                self.mark_taken(backlog);
+                return Some(whole.unwrap_or(change));
+            } else if bytes <= CHANGES_BYTES_MAX {
+                return None;
+            }
         }
+        let parts = CheckpointRoundParts::new(change, dormant.changes(), part_bytes);
+        self.round = Some(RunningCheckpointRound {
+            parts,
+            target: current,
+            outdated: dormant.mark_stored(),
+            has_command: self.dirty.has_command,
+        });
+        self.mark_taken(backlog);
+        self.continue_round(now, bytes_left, backlog)
+    }
+
+    /// Returns the next change of the running round, unless it exceeds `bytes_left`.
+    pub(crate) fn continue_round(
+        &mut self,
+        now: MonotonicTime,
+        bytes_left: usize,
+        backlog: &DeliveryBacklog,
+    ) -> Option<KvTableGroupChange> {
+        let mut change = self.round.as_mut()?.parts.take(bytes_left)?;
+        self.stored_at = now;
+        if let Some(round) = self.round.take_if(|round| round.parts.is_empty()) {
+            plant!(RoundStoresLatestPosition, move_position(&mut change, backlog));
+            self.stored = Some(round.target);
+        }
+        Some(change)
+    }
+
+    fn mark_taken(&mut self, backlog: &mut DeliveryBacklog) {
         self.dirty = ConsumerDirtyFlags::default();
         if self.is_handover_due() {
             self.handover = QueueLeaseHandoverState::Stored;
         }
         backlog.mark_stored();
-        change
     }
+}
+
+/// Stores the present position: a planted bug.
+fn move_position(change: &mut KvTableGroupChange, backlog: &DeliveryBacklog) {
+    let position = backlog.position().0.to_le_bytes().to_vec();
+    change.values.insert("p".into(), Some(position.into()));
 }

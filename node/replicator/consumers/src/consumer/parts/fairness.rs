@@ -11,7 +11,6 @@ use raftlog_time::MonotonicTime;
 
 use super::backlog::DeliveryBacklog;
 use super::queues::DeliveryQueueSchedulingClass;
-use crate::ConsumerContext;
 
 /// While first attempts wait, they get this many times as many leases and as much leased time as retries.
 const FIRST_ATTEMPTS_PER_RETRY: u32 = 3;
@@ -66,12 +65,7 @@ impl DispatchFairness {
 
     /// Adds the leased time since the last call to the debt of retries. It has to be called before any lease begins or ends, because it
     /// assumes that the current leases have lasted since the last call.
-    pub(crate) fn account_retries(
-        &mut self,
-        now: MonotonicTime,
-        backlog: &DeliveryBacklog,
-        context: &ConsumerContext,
-    ) {
+    pub(crate) fn account_retries(&mut self, now: MonotonicTime, backlog: &DeliveryBacklog) {
         let elapsed = now - self.counted_at;
         self.counted_at = now;
         let leased =
@@ -81,7 +75,7 @@ impl DispatchFairness {
             DeliveryQueueSchedulingClass::FirstAttempt,
             DeliveryQueueSchedulingClass::Unread,
         ]) > 0
-            || backlog.can_open(context)
+            || backlog.can_open()
             || is_unscanned;
         let mut debt = self.debt;
         if others_wait {

@@ -9,7 +9,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::worker_name::WorkerName;
 
 /// To whom a lease was issued, and when.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct QueueLeaseGrant {
     /// The number in its token.
     pub(crate) number: u64,
@@ -22,7 +22,7 @@ pub(crate) struct QueueLeaseGrant {
 }
 
 /// A lease whose token is still accepted. It **runs** while its queue is [`ActiveDeliveryQueueState::Leased`](super::queue::ActiveDeliveryQueueState::Leased), and has otherwise expired.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct QueueLease {
     pub(crate) grant: QueueLeaseGrant,
     /// Its operations that are not done.

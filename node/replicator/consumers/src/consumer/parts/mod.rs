@@ -2,6 +2,7 @@
 
 pub(super) mod backlog;
 pub(super) mod checkpoints;
+pub(super) mod dormant;
 pub(super) mod erasures;
 pub(super) mod exclusions;
 pub(super) mod fairness;
@@ -15,6 +16,8 @@ pub(super) mod queues;
 mod read_ahead;
 pub(super) mod reads;
 pub(super) mod reservations;
+pub(super) mod resumption;
+pub(super) mod retry_limit;
 pub(super) mod schedule;
 pub(super) mod tokens;
 pub(super) mod updates;

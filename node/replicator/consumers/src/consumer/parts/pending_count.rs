@@ -40,6 +40,8 @@ struct RunningBacklogCount {
     /// A client has asked for the count up to this index.
     wanted: OperationIndex,
     is_reading: bool,
+    /// The count began with the depths that the queues had tracked.
+    trusts_depths: bool,
 }
 
 /// The number of matches up to an index.
@@ -79,6 +81,11 @@ impl ConsumerBacklogCounter {
         self.current = None;
     }
 
+    /// Discards the pending count if it relies on depths that may no longer be true.
+    pub(crate) fn tracked_depths_changed(&mut self) {
+        self.current.take_if(|pending| pending.trusts_depths);
+    }
+
     /// Requests a count of the operations up to `commit`.
     pub(crate) fn request(
         &mut self,
@@ -91,7 +98,7 @@ impl ConsumerBacklogCounter {
         let disagrees = |pending: &mut RunningBacklogCount| {
             pending.in_queues + passed - pending.passed_before > self.done - pending.done_before
         };
-        if backlog.queues.all().is_empty() {
+        if backlog.queues.is_empty() {
             self.current.take_if(disagrees);
         }
         let mut pending = self.current.take().unwrap_or_else(|| self.new_count(backlog));
@@ -105,9 +112,14 @@ impl ConsumerBacklogCounter {
         self.last_number += 1;
         let mut uncounted = Vec::new();
         let mut in_queues = 0;
-        for subject in backlog.queues.select(|_, _| true) {
+        let trusts_depths = !backlog.queues.dormant.is_empty();
+        let untracked = backlog.queues.select_dormant(|row| !row.is_depth_tracked);
+        for subject in backlog.queues.select(|_, _| true).into_iter().chain(untracked) {
             backlog.queues.edit(&subject, |queue| {
-                let count = queue.count().map(|count| count as u64);
+                let tracked = u64::try_from(queue.depth.count)
+                    .ok()
+                    .filter(|_| trusts_depths && queue.depth.is_tracked);
+                let count = queue.count().map(|count| count as u64).or(tracked);
                 match count {
                     Some(count) => in_queues += count,
                     None => uncounted.push((Arc::clone(&subject), queue.next, queue.last)),
@@ -115,8 +127,12 @@ impl ConsumerBacklogCounter {
                 queue.depth = QueueDepth {
                     count: count.unwrap_or(0).cast_signed(),
                     is_partial: count.is_none(),
+                    is_tracked: count.is_some(),
                 };
             });
+        }
+        for members in backlog.queues.dormant.classes().values() {
+            in_queues = in_queues.saturating_add_signed(members.depth);
         }
         RunningBacklogCount {
             number: self.last_number,
@@ -130,6 +146,7 @@ impl ConsumerBacklogCounter {
             is_due_wanted: false,
             wanted: OperationIndex(0),
             is_reading: false,
+            trusts_depths,
         }
     }
 
@@ -202,6 +219,7 @@ impl ConsumerBacklogCounter {
                     // A queue that was closed and opened again meanwhile knows its depth.
                     if std::mem::take(&mut queue.depth.is_partial) {
                         queue.depth.count += count.cast_signed();
+                        queue.depth.is_tracked = true;
                     }
                 });
             }
@@ -258,12 +276,11 @@ impl ConsumerBacklogCounter {
         if pending.due_searched.max(due.through) < commit {
             return None;
         }
-        let queues = backlog
+        let cohorts = backlog
             .queues
-            .all()
-            .values()
-            .filter(|queue| delay::is_scheduled(queue, settings, context));
-        let in_queues = queues.map(|queue| queue.depth.count).sum();
+            .cohorts()
+            .filter(|it| delay::is_scheduled(&it.oldest, settings, context));
+        let in_queues = cohorts.map(|it| it.depth).sum();
         let after_position = all.match_count.saturating_sub(due.match_count);
         let scheduled = after_position.saturating_add_signed(in_queues).min(not_done);
         plant!(ScheduledCountsAsPending, let scheduled = 0);

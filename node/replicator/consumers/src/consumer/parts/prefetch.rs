@@ -54,16 +54,11 @@ impl PrefetchPolicy {
     }
 
     /// Opens the queues of the next matches for as long as their subjects recur, so that the position does not wait for their leases.
-    pub(crate) fn open_recurring_queues(
-        &self,
-        backlog: &mut DeliveryBacklog,
-        budget: usize,
-        context: &ConsumerContext,
-    ) {
+    pub(crate) fn open_recurring_queues(&self, backlog: &mut DeliveryBacklog, budget: usize) {
         while self.is_prefetching()
             && backlog.queues.cached_bytes() < budget / PASSED_DIVISOR
             && backlog.read_ahead.first_queue_recurs()
-            && backlog.can_open(context)
+            && backlog.can_open()
         {
             backlog.pass(BacklogOperationPlacement::InCache);
             backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
@@ -105,5 +100,5 @@ impl PrefetchPolicy {
 }
 
 fn has_too_many_subjects(backlog: &DeliveryBacklog, context: &ConsumerContext) -> bool {
-    backlog.read_ahead.queue_count() > context.limits.queues_max || backlog.is_table_full(context)
+    backlog.read_ahead.queue_count() > context.limits.queues_max || backlog.is_table_full()
 }

@@ -22,7 +22,7 @@ use crate::worker_name::WorkerName;
 const SUSPECT_EXPIRIES: u8 = 2;
 
 /// An operation that was read, and is not leased.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct CachedOperation {
     pub(crate) operation: LoggedOperation,
     pub(crate) weight: usize,
@@ -60,16 +60,18 @@ pub(crate) enum ActiveDeliveryQueueState {
     Held { command: u64 },
 }
 
-/// The number of a queue's operations that are not done. It is valid only while the consumer has a pending count.
-#[derive(Debug, Default)]
+/// The number of a queue's operations that are not done. It is valid while it is tracked, or the consumer has a pending count.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct QueueDepth {
     /// It may be negative while the depth is partial.
     pub(crate) count: i64,
     /// The pending count has yet to add the operations that the queue had when counting began.
     pub(crate) is_partial: bool,
+    /// The count has followed every change of the queue, so a new pending count of a large table need not read the log for it.
+    pub(crate) is_tracked: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct OpenQueue {
     pub(crate) state: ActiveDeliveryQueueState,
     /// The operations before this index are done. It is the index of the queue's next operation if that is leased or cached, or if the
@@ -164,6 +166,17 @@ impl OpenQueue {
                 self.state,
                 ActiveDeliveryQueueState::Leased { .. } | ActiveDeliveryQueueState::Held { .. }
             )
+    }
+
+    /// Whether the queue could become dormant now. It would lose its cache, and the token of an expired lease.
+    pub(crate) fn can_be_dormant(&self) -> bool {
+        let is_scheduled = matches!(self.state, ActiveDeliveryQueueState::Scheduled { .. });
+        self.next <= self.last && !(self.is_leased() || is_scheduled || self.is_reading || self.is_unchecked)
+    }
+
+    /// Whether its failure survives a change of leader, even within the share.
+    pub(crate) fn has_stored_failure(&self) -> bool {
+        self.state == ActiveDeliveryQueueState::Parked || self.long_wait_until.is_some()
     }
 
     /// Whether its operations are likely to be leased soon, so that it pays to cache them.

@@ -14,6 +14,7 @@ use crate::consumer::parts::limiter::LeaseLimiter;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::pulls::WaitingPulls;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
+use crate::consumer::parts::queues::QueueCohort;
 use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
@@ -124,33 +125,31 @@ impl<'a> ConsumerStatusView<'a> {
         let mut parked = self
             .backlog
             .queues
-            .all()
-            .values()
-            .filter(|queue| queue.state == ActiveDeliveryQueueState::Parked);
+            .cohorts()
+            .filter(|it| it.oldest.state == ActiveDeliveryQueueState::Parked);
         match self.settings.order {
-            DeliveryOrder::Subject => {
-                pending.saturating_sub_signed(parked.map(|queue| queue.depth.count).sum())
-            }
+            DeliveryOrder::Subject => pending.saturating_sub_signed(parked.map(|it| it.depth).sum()),
             DeliveryOrder::Log if parked.next().is_some() => 0,
             DeliveryOrder::Log => pending,
         }
     }
 
     /// Whether a queue that is not parked has failed, has a blocked worker, or waits for a hung worker.
-    fn is_failing(&self, subject: &str, queue: &OpenQueue) -> bool {
-        let waits_for_worker = !queue.is_leased() && self.exclusions.worker_of(subject).is_some();
+    fn is_failing(&self, cohort: &QueueCohort<'_>) -> bool {
+        let queue = &cohort.oldest;
+        let waits_for_worker =
+            cohort.count == 1 && !queue.is_leased() && self.exclusions.worker_of(cohort.subject).is_some();
         let has_problem =
             queue.wait_cause == QueueWaitCause::Failure && (queue.failures > 0 || !queue.error.is_empty());
         queue.state != ActiveDeliveryQueueState::Parked && (has_problem || waits_for_worker)
     }
 
-    fn failing_queues(&self) -> impl Iterator<Item = (&Arc<str>, &OpenQueue)> {
-        let queues = self.backlog.queues.all().iter();
-        queues.filter(|(subject, queue)| self.is_failing(subject, queue))
+    fn failing_queues(&self) -> impl Iterator<Item = QueueCohort<'_>> {
+        self.backlog.queues.cohorts().filter(|it| self.is_failing(it))
     }
 
     fn causes(&self, context: &ConsumerContext) -> v1::ConsumerCauses {
-        let oldest_failing = self.failing_queues().min_by_key(|(_, queue)| queue.next);
+        let oldest_failing = self.failing_queues().min_by_key(|it| it.oldest.next);
         let leased = self
             .backlog
             .queues
@@ -167,8 +166,7 @@ impl<'a> ConsumerStatusView<'a> {
             .filter(|(_, queue)| queue.is_postponed());
         let oldest_postponed = postponed.min_by_key(|(_, queue)| queue.next);
         v1::ConsumerCauses {
-            oldest_failing: oldest_failing
-                .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
+            oldest_failing: oldest_failing.map(|it| self.describe_queue(it.subject, &it.oldest, context)),
             longest_leased: longest_leased
                 .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
             unserved: self.backlog.unserved_entries(self.settings),
@@ -205,8 +203,8 @@ impl<'a> ConsumerStatusView<'a> {
         let queues = self
             .backlog
             .queues
-            .all()
-            .values()
+            .cohorts()
+            .map(|it| it.oldest)
             .filter(|queue| queue.next <= queue.last && condition(queue));
         queues.map(|queue| (queue.next, queue.time)).min()
     }
@@ -229,7 +227,7 @@ impl<'a> ConsumerStatusView<'a> {
             .map(|_| (self.backlog.position() + 1, UnixMicros(0)));
         let oldest = in_queues.or(ahead).or(gone);
         let oldest = oldest.map(|(index, time)| (index, delay::due_time(self.settings, time)));
-        let queues = self.backlog.queues.all().values();
+        let queues = self.backlog.queues.cohorts().map(|it| it.oldest);
         let resumed = queues
             .filter(|queue| queue.wait_cause == QueueWaitCause::Postponement && !queue.is_postponed())
             .filter_map(|queue| Some((queue.next, queue.long_wait_until?)));
@@ -239,8 +237,8 @@ impl<'a> ConsumerStatusView<'a> {
     /// Adds the figures about postponements and limits to a status that has all others.
     fn describe_limits(&self, now: MonotonicTime, status: &mut v1::ConsumerStatus) {
         let queues = &self.backlog.queues;
-        let postponed = || queues.all().values().filter(|queue| queue.is_postponed());
-        status.postponed = u32::try_from(postponed().count()).unwrap_or(u32::MAX);
+        let postponed = || queues.cohorts().filter(|it| it.oldest.is_postponed());
+        status.postponed = postponed().map(|it| it.count).sum();
         if let Some((index, time)) =
             self.oldest_in_queues(|queue| queue.wait_cause == QueueWaitCause::Postponement)
         {
@@ -249,7 +247,7 @@ impl<'a> ConsumerStatusView<'a> {
         }
         let postponed_operations = match self.settings.order {
             DeliveryOrder::Log if status.postponed > 0 => i64::MAX,
-            _ => postponed().map(|queue| queue.depth.count).sum(),
+            _ => postponed().map(|it| it.depth).sum(),
         };
         let unblocked = status
             .pending_unparked
@@ -279,19 +277,26 @@ impl<'a> ConsumerStatusView<'a> {
             last_pull_time_micros: self.pulls.last_arrival().0,
             waiting_pulls: u32::try_from(self.pulls.len()).unwrap_or(u32::MAX),
             chunk_damaged: self.reads.is_blocked_by_damage(now),
+            pooled_queues: u32::try_from(self.backlog.queues.pool_places()).unwrap_or(u32::MAX),
+            pool_used: u32::try_from(context.pool_used).unwrap_or(u32::MAX),
+            pool_size: u32::try_from(context.pool_size()).unwrap_or(u32::MAX),
             served_milliseconds: milliseconds(now - self.served_since),
             ..Default::default()
         };
         status.pending_unparked = status.pending.map(|pending| self.unparked(pending));
-        status.failing = u32::try_from(self.failing_queues().count()).unwrap_or(u32::MAX);
-        let queues = || self.backlog.queues.all().values();
-        for queue in queues() {
-            status.unserved_queues += u32::from(queue.is_unserved && state_of(queue) == QueueState::Ready);
-            match state_of(queue) {
-                QueueState::Leased => status.leased += 1,
-                QueueState::Waiting => status.waiting += 1,
-                QueueState::Parked => status.parked += 1,
-                QueueState::Ready | QueueState::Unspecified => status.ready += 1,
+        status.failing = self.failing_queues().map(|it| it.count).sum();
+        let cohorts = || self.backlog.queues.cohorts();
+        for QueueCohort { oldest, count, .. } in cohorts() {
+            match state_of(&oldest) {
+                QueueState::Leased => status.leased += count,
+                QueueState::Waiting => status.waiting += count,
+                QueueState::Parked => status.parked += count,
+                QueueState::Ready | QueueState::Unspecified => {
+                    status.ready += count;
+                    if oldest.is_unserved {
+                        status.unserved_queues += count;
+                    }
+                }
             }
         }
         if let Some(ConsumerRejection::OutOfRange { first, .. }) = self.backlog.out_of_range() {
@@ -308,9 +313,9 @@ impl<'a> ConsumerStatusView<'a> {
             status.next_scheduled_index = index.0;
             status.next_due_time_micros = delay::due_time(self.settings, time).0;
         }
-        if is_out_of_range || queues().any(|queue| queue.retained_from.is_some()) {
+        if is_out_of_range || cohorts().any(|it| it.oldest.retained_from.is_some()) {
             status.set_stalled(ConsumerStall::OutOfRange);
-        } else if self.backlog.is_table_full(context) && !queues().any(OpenQueue::is_healthy) {
+        } else if self.backlog.is_table_full() && !cohorts().any(|it| it.oldest.is_healthy()) {
             status.set_stalled(ConsumerStall::TooManyQueues);
         }
         self.describe_limits(now, &mut status);
@@ -329,21 +334,17 @@ impl<'a> ConsumerStatusView<'a> {
         request: &v1::ListQueuesRequest,
         context: &ConsumerContext,
     ) -> v1::ListQueuesResponse {
-        let is_selected = |subject: &str, queue: &OpenQueue| {
+        let is_selected = |cohort: &QueueCohort<'_>| {
+            let queue = &cohort.oldest;
             // A held queue may have nothing left.
-            queue.reported_index().0 > request.after_index
-                && (queue.next <= queue.last || queue.lease.is_some())
+            (queue.next <= queue.last || queue.lease.is_some())
                 && [QueueState::Unspecified, state_of(queue)].contains(&request.state())
-                && (!request.failing || self.is_failing(subject, queue))
+                && (!request.failing || self.is_failing(cohort))
         };
-        let mut selected: Vec<_> = self
+        let selected = self
             .backlog
             .queues
-            .all()
-            .iter()
-            .filter(|(subject, queue)| is_selected(subject, queue))
-            .collect();
-        selected.sort_by_key(|(_, queue)| queue.reported_index());
+            .ascending(OperationIndex(request.after_index), is_selected);
         let limit = if request.limit == 0 {
             LISTED_DEFAULT
         } else {
@@ -351,21 +352,18 @@ impl<'a> ConsumerStatusView<'a> {
         };
         let mut queues: Vec<v1::Queue> = Vec::new();
         let mut bytes = 0;
-        for (subject, queue) in &selected {
+        for (subject, queue) in selected {
             // Redelivered queues may share an index until they are read, and the next page begins after it.
             let shares_index = queues
                 .last()
                 .is_some_and(|last| last.index == queue.reported_index().0);
             if bytes > LIST_BYTES_MAX || (queues.len() >= limit && !shares_index) {
-                break;
+                return v1::ListQueuesResponse { queues, more: true };
             }
-            let queue = self.describe_queue(subject, queue, context);
+            let queue = self.describe_queue(subject, &queue, context);
             bytes += queue.subject.len() + queue.error.len() + queue.worker.len() + queue.waits_for.len();
             queues.push(queue);
         }
-        v1::ListQueuesResponse {
-            more: queues.len() < selected.len(),
-            queues,
-        }
+        v1::ListQueuesResponse { queues, more: false }
     }
 }

@@ -10,7 +10,8 @@ use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::consumer::parts::erasures::ConsumerErasureState;
-use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, truncated};
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, truncated};
+use crate::consumer::parts::queues::STORED_ERRORS_MAX;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::settings::ValidatedConsumerSettings;
@@ -18,8 +19,6 @@ use crate::stored::{
     QueueWaitCause, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes,
 };
 
-/// The oldest queues that are parked or have a long wait, up to this number, are stored with their error.
-const STORED_ERRORS_MAX: usize = 256;
 /// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;
 
@@ -46,14 +45,24 @@ impl<'a> StoredConsumerView<'a> {
         }
     }
 
-    /// Returns the state that a checkpoint would store now.
+    /// Returns the state that a round would store now.
+    pub(crate) fn with_dormant_rows(&self, context: &ConsumerContext) -> StoredConsumer {
+        let mut stored = self.to_stored(context);
+        let dormant = self.backlog.queues.dormant.all();
+        stored
+            .rows
+            .extend(dormant.map(|row| (Arc::from(row.subject()), row.to_stored())));
+        stored
+    }
+
+    /// Returns that state without the dormant queues, which track their own changes.
     pub(crate) fn to_stored(&self, context: &ConsumerContext) -> StoredConsumer {
         let failed = self
             .backlog
             .queues
             .all()
             .values()
-            .filter(|queue| has_stored_failure(queue));
+            .filter(|queue| queue.has_stored_failure());
         let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
         failed.sort_unstable();
         let first_unexplained = failed.get(STORED_ERRORS_MAX);
@@ -72,6 +81,7 @@ impl<'a> StoredConsumerView<'a> {
                 attempts: 0,
                 wait: None,
                 error: String::new(),
+                extent: None,
             };
             if let Some(until) = queue.long_wait_until.filter(|_| !row.is_parked) {
                 row.attempts = queue.failures;
@@ -87,7 +97,7 @@ impl<'a> StoredConsumerView<'a> {
                     postponements: queue.postponements,
                 });
             }
-            if has_stored_failure(queue) && first_unexplained.is_none_or(|first| queue.next < *first) {
+            if queue.has_stored_failure() && first_unexplained.is_none_or(|first| queue.next < *first) {
                 row.attempts = queue.failures;
                 row.error = truncated(&queue.error, ERROR_BYTES_MAX);
             }
@@ -135,9 +145,4 @@ impl<'a> StoredConsumerView<'a> {
         }
         leases
     }
-}
-
-/// Whether a queue's failure survives a change of leader.
-fn has_stored_failure(queue: &OpenQueue) -> bool {
-    queue.state == ActiveDeliveryQueueState::Parked || queue.long_wait_until.is_some()
 }

@@ -53,10 +53,11 @@ impl<'a> SubjectProgressView<'a> {
         let own = self
             .backlog
             .queues
-            .get(subject)
+            .find(subject)
             .filter(|_| self.settings.order == DeliveryOrder::Subject);
-        if let Some(queue) =
-            own.filter(|queue| queue.is_leased() || queue.has_failed() || queue.retained_from.is_some())
+        if let Some(queue) = own
+            .as_deref()
+            .filter(|queue| queue.is_leased() || queue.has_failed() || queue.retained_from.is_some())
         {
             return SubjectProgressQueryStep::Ended(progress_of(
                 queue,
@@ -129,7 +130,7 @@ impl<'a> SubjectProgressView<'a> {
 
     /// The subject's operations before this index are done, and no others.
     fn first_not_done(&self, subject: &str) -> OperationIndex {
-        let queue = self.backlog.queues.get(self.settings.queue_of(subject));
+        let queue = self.backlog.queues.find(self.settings.queue_of(subject));
         queue.map_or(self.backlog.position() + 1, |queue| queue.next)
     }
 
@@ -151,8 +152,8 @@ impl<'a> SubjectProgressView<'a> {
                 index == queue.next || leased.any(|(leased, _)| *leased == index)
             }
         };
-        let queue = self.backlog.queues.get(self.settings.queue_of(subject));
-        match queue.filter(is_at_operation) {
+        let queue = self.backlog.queues.find(self.settings.queue_of(subject));
+        match queue.as_deref().filter(is_at_operation) {
             Some(queue) if queue.is_leased() || queue.has_failed() => {
                 progress_of(queue, index, self.settings, context)
             }

@@ -1,16 +1,23 @@
 //! The table of open queues, and the lists that find the next one to lease, read or wake without a search.
+//!
+//! The lists have only **active** queues, of which there is about a share at most. The others are [dormant](super::dormant).
+
+mod lookup;
+mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_time::MonotonicTime;
 
+use super::dormant::DormantQueueTable;
 use super::queue::{ActiveDeliveryQueueState, OpenQueue};
-use crate::stored::ROW_BYTES;
+use crate::pool::QueueFootprint;
 use crate::worker_name::WorkerName;
+pub(crate) use lookup::QueueCohort;
+use tiers::IdleQueueKind;
+pub(crate) use tiers::{QueueAllowance, STORED_ERRORS_MAX};
 
-/// Maximum size of the rows of a consumer, so that it fits into one checkpoint.
-const ROWS_BYTES_MAX: usize = 512 << 10;
 /// The lists that are sorted by a [`MonotonicTime`].
 pub(crate) const TIMED_LISTS: [DeliveryQueueSchedulingClass; 3] = [
     DeliveryQueueSchedulingClass::LeasedFirstAttempt,
@@ -52,6 +59,8 @@ pub(crate) enum DeliveryQueueSchedulingClass {
 struct DeliveryQueueIndexEntry {
     /// Its list, and its key in that list.
     listed: Option<(DeliveryQueueSchedulingClass, u64)>,
+    /// Its kind and its next index, if it is idle.
+    idle: Option<(IdleQueueKind, u64)>,
     lease: Option<u64>,
     /// The worker of its running lease, and what that lease adds to the worker's load.
     holder: Option<(WorkerName, WorkerLoad)>,
@@ -114,6 +123,7 @@ impl DeliveryQueueIndexEntry {
         };
         Self {
             listed,
+            idle: IdleQueueKind::of(queue).map(|kind| (kind, queue.next.0)),
             lease: queue.lease.as_ref().map(|lease| lease.grant.number),
             holder: queue
                 .running_lease()
@@ -133,8 +143,15 @@ pub(crate) struct ActiveDeliveryQueueTable {
     by_lease: BTreeMap<u64, Arc<str>>,
     /// Has only workers with running leases.
     loads: BTreeMap<WorkerName, WorkerLoad>,
-    /// The size of the queues in a checkpoint, without their errors and waits.
-    rows_bytes: usize,
+    /// The active queues that are idle, by kind and next index.
+    idle: [BTreeSet<(u64, Arc<str>)>; IdleQueueKind::Other as usize + 1],
+    pub(crate) dormant: DormantQueueTable,
+    active_footprint: QueueFootprint,
+    /// The footprint of active and dormant queues together.
+    footprint: QueueFootprint,
+    pub(crate) allowance: QueueAllowance,
+    /// The commands up to this number are committed. A dormant queue learns that only when it is resumed.
+    pub(crate) committed_command: u64,
     cached_bytes: usize,
     last_turn: u64,
     /// A queue was opened, edited or closed since the last checkpoint. Its stored row may still be the same.
@@ -142,10 +159,12 @@ pub(crate) struct ActiveDeliveryQueueTable {
 }
 
 impl ActiveDeliveryQueueTable {
+    /// The active queues.
     pub(crate) fn all(&self) -> &BTreeMap<Arc<str>, OpenQueue> {
         &self.by_subject
     }
 
+    /// An active queue. [`Self::find`] also knows dormant ones.
     pub(crate) fn get(&self, subject: &str) -> Option<&OpenQueue> {
         self.by_subject.get(subject)
     }
@@ -183,7 +202,7 @@ impl ActiveDeliveryQueueTable {
             .filter_map(|list| Some(MonotonicTime(self.list(list).first()?.0)))
     }
 
-    /// The subjects of the queues that meet a condition.
+    /// The subjects of the active queues that meet a condition.
     pub(crate) fn select(&self, condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
         let selected = self
             .by_subject
@@ -216,13 +235,14 @@ impl ActiveDeliveryQueueTable {
         ActiveDeliveryQueueState::Ready { turn: self.last_turn }
     }
 
-    pub(crate) fn has_room_for(&self, subject: &str, queues_max: usize) -> bool {
-        self.by_subject.len() < queues_max && self.rows_bytes + ROW_BYTES + subject.len() <= ROWS_BYTES_MAX
-    }
-
     /// Adds a queue. The next edit closes it if it has nothing left.
     pub(crate) fn open(&mut self, subject: &Arc<str>, queue: OpenQueue) {
-        self.rows_bytes += ROW_BYTES + subject.len();
+        self.footprint = self.footprint.with(subject);
+        self.insert_active(subject, queue);
+    }
+
+    fn insert_active(&mut self, subject: &Arc<str>, queue: OpenQueue) {
+        self.active_footprint = self.active_footprint.with(subject);
         self.update(
             subject,
             DeliveryQueueIndexEntry::default(),
@@ -233,14 +253,23 @@ impl ActiveDeliveryQueueTable {
     }
 
     pub(crate) fn close(&mut self, subject: &Arc<str>) {
-        if let Some(queue) = self.by_subject.remove(subject) {
-            self.rows_bytes -= ROW_BYTES + subject.len();
-            self.update(
-                subject,
-                DeliveryQueueIndexEntry::of(&queue),
-                DeliveryQueueIndexEntry::default(),
-            );
+        let closed = self
+            .remove_active(subject)
+            .or_else(|| self.dormant.remove(subject));
+        if closed.is_some() {
+            self.footprint = self.footprint.without(subject);
         }
+    }
+
+    fn remove_active(&mut self, subject: &Arc<str>) -> Option<OpenQueue> {
+        let queue = self.by_subject.remove(subject)?;
+        self.active_footprint = self.active_footprint.without(subject);
+        self.update(
+            subject,
+            DeliveryQueueIndexEntry::of(&queue),
+            DeliveryQueueIndexEntry::default(),
+        );
+        Some(queue)
     }
 
     /// Changes a queue, and closes it if it has nothing left. Returns `None` without calling `change` if the queue is not open.
@@ -249,7 +278,9 @@ impl ActiveDeliveryQueueTable {
         subject: &Arc<str>,
         change: impl FnOnce(&mut OpenQueue) -> T,
     ) -> Option<T> {
-        let queue = self.by_subject.get_mut(subject)?;
+        let Some(queue) = self.by_subject.get_mut(subject) else {
+            return self.edit_dormant(subject, change);
+        };
         let before = DeliveryQueueIndexEntry::of(queue);
         let result = change(queue);
         assert!(queue.next - 1 <= queue.read_through, "what is done was read");
@@ -276,6 +307,14 @@ impl ActiveDeliveryQueueTable {
             }
             if let Some((list, key)) = after.listed {
                 self.lists[list as usize].insert((key, Arc::clone(subject)));
+            }
+        }
+        if before.idle != after.idle {
+            if let Some((kind, key)) = before.idle {
+                self.idle[kind as usize].remove(&(key, Arc::clone(subject)));
+            }
+            if let Some((kind, key)) = after.idle {
+                self.idle[kind as usize].insert((key, Arc::clone(subject)));
             }
         }
         if before.lease != after.lease {

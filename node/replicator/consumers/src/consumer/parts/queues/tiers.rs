@@ -1,0 +1,165 @@
+//! Admits queues to the share or the pool, and moves them between the active and the dormant form.
+
+use std::sync::Arc;
+
+use super::ActiveDeliveryQueueTable;
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
+use crate::stored::StoredQueueRow;
+
+/// The oldest active queues that are parked or have a long wait, up to this number, are stored with their error.
+pub(crate) const STORED_ERRORS_MAX: usize = 256;
+
+/// The open queues that a consumer may have now.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct QueueAllowance {
+    /// See [`ConsumerLimits::queues_max`](crate::ConsumerLimits::queues_max).
+    pub(crate) queues_max: usize,
+    /// The places in the pool, including those that it has taken.
+    pub(crate) places: usize,
+}
+
+/// An active queue is **idle** if it is parked, waiting or unserved. Its kind tells what it would lose by becoming dormant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IdleQueueKind {
+    /// The token of its expired lease still works.
+    WithToken,
+    /// Its error may be stored.
+    WithStoredError,
+    /// This variant has to be the last, because it determines the number of kinds.
+    Other,
+}
+
+impl IdleQueueKind {
+    pub(super) fn of(queue: &OpenQueue) -> Option<Self> {
+        let is_idle = queue.is_unserved
+            || matches!(
+                queue.state,
+                ActiveDeliveryQueueState::Parked | ActiveDeliveryQueueState::Waiting { .. }
+            );
+        if !is_idle || !queue.can_be_dormant() {
+            None
+        } else if queue.lease.is_some() {
+            Some(Self::WithToken)
+        } else if queue.has_stored_failure() && !queue.error.is_empty() {
+            Some(Self::WithStoredError)
+        } else {
+            Some(Self::Other)
+        }
+    }
+}
+
+impl ActiveDeliveryQueueTable {
+    /// The places that the consumer takes in the pool.
+    pub(crate) fn pool_places(&self) -> usize {
+        self.footprint.places(self.allowance.queues_max)
+    }
+
+    /// A quarter of the number of active queues that there may be.
+    pub(crate) fn quarter_share(&self) -> usize {
+        self.footprint.share(self.allowance.queues_max) / 4
+    }
+
+    /// Whether a queue with this subject can be opened.
+    pub(crate) fn has_room_for(&self, subject: &str) -> bool {
+        self.has_active_room_for(subject) && self.is_allowed(subject)
+    }
+
+    /// Whether a queue with this subject could be opened if others became dormant.
+    pub(crate) fn lacks_active_room_for(&self, subject: &str) -> bool {
+        !self.has_active_room_for(subject) && self.is_allowed(subject)
+    }
+
+    pub(crate) fn has_active_room_for(&self, subject: &str) -> bool {
+        self.active_footprint
+            .with(subject)
+            .fits_share(self.allowance.queues_max)
+    }
+
+    fn is_allowed(&self, subject: &str) -> bool {
+        self.footprint.with(subject).places(self.allowance.queues_max) <= self.allowance.places
+    }
+
+    /// Adds a queue that is stored as dormant, whatever the allowance is.
+    pub(crate) fn load_dormant(&mut self, subject: &str, queue: &OpenQueue, stored: &StoredQueueRow) {
+        self.footprint = self.footprint.with(subject);
+        self.dormant.insert(subject, queue, Some(stored));
+    }
+
+    /// Makes the idle queues dormant, apart from the oldest of those that would lose something.
+    pub(crate) fn suspend_idle(&mut self) {
+        let quarter = self.quarter_share();
+        for (kind, kept) in [
+            (IdleQueueKind::WithToken, quarter),
+            (IdleQueueKind::WithStoredError, STORED_ERRORS_MAX.min(quarter)),
+            (IdleQueueKind::Other, 0),
+        ] {
+            // Long subjects must not fill the share either.
+            let is_crowded = |table: &Self| {
+                !table.active_footprint.fits_half_share(usize::MAX)
+                    && table.active_footprint.share(usize::MAX) < 3 * quarter
+            };
+            while (self.idle[kind as usize].len() > kept || is_crowded(self))
+                && let Some((_, subject)) = self.idle[kind as usize].pop_last()
+            {
+                self.suspend(&subject);
+            }
+        }
+    }
+
+    /// Makes an active queue dormant, if it can be.
+    pub(crate) fn suspend(&mut self, subject: &Arc<str>) {
+        if self.get(subject).is_some_and(OpenQueue::can_be_dormant)
+            && let Some(queue) = self.remove_active(subject)
+        {
+            self.dormant.insert(subject, &queue, None);
+        }
+    }
+
+    /// Makes a dormant queue active. If it is ready, its turn is after those of all others.
+    pub(crate) fn resume(&mut self, subject: &Arc<str>) {
+        if let Some(mut queue) = self.dormant.remove(subject) {
+            self.renew_turn(&mut queue);
+            self.insert_active(subject, queue);
+        }
+    }
+
+    /// Makes all queues active once they are well within the share.
+    pub(crate) fn resume_all_if_few(&mut self) {
+        if self.footprint.fits_half_share(self.allowance.queues_max) {
+            for subject in self.select_dormant(|_| true) {
+                self.resume(&subject);
+            }
+        }
+    }
+
+    /// See [`Self::edit`].
+    pub(super) fn edit_dormant<T>(
+        &mut self,
+        subject: &Arc<str>,
+        change: impl FnOnce(&mut OpenQueue) -> T,
+    ) -> Option<T> {
+        let mut queue = self.dormant.get(subject)?.to_open();
+        self.renew_turn(&mut queue);
+        let result = change(&mut queue);
+        if queue.is_finished() {
+            self.close(subject);
+        } else if queue.can_be_dormant() {
+            self.dormant.replace(subject, &queue);
+        } else {
+            self.dormant.remove(subject);
+            self.insert_active(subject, queue);
+        }
+        Some(result)
+    }
+
+    fn renew_turn(&mut self, queue: &mut OpenQueue) {
+        let is_ready = match queue.state {
+            ActiveDeliveryQueueState::Ready { .. } => true,
+            ActiveDeliveryQueueState::Held { command } => command <= self.committed_command,
+            _ => false,
+        };
+        if is_ready {
+            queue.state = self.next_turn();
+        }
+    }
+}
