@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use raftlog_raft::feature::FeatureLevel;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use crate::{
     error::ArchiveError,
@@ -32,6 +33,8 @@ pub struct ArchiveSegmentBuilder {
     waiting_bytes: usize,
     /// When the first waiting operation was added.
     waiting_since: Duration,
+    /// The cutoffs that the waiting holes obey.
+    cutoffs: ExpiryCutoffs,
 }
 
 /// An object to create.
@@ -100,6 +103,7 @@ impl ArchiveSegmentBuilder {
             waiting: Vec::new(),
             waiting_bytes: 0,
             waiting_since: Duration::ZERO,
+            cutoffs: ExpiryCutoffs::new(),
         }
     }
 
@@ -128,11 +132,21 @@ impl ArchiveSegmentBuilder {
         self.waiting.last().map_or(self.end, |last| last.position)
     }
 
-    /// Adds the next operation of the log at the time `now`, which may be that of any monotonic clock. Operations that the archive has
+    /// Takes the cutoffs that the next holes obey.
+    pub fn carry_cutoffs(&mut self, cutoffs: &ExpiryCutoffs) {
+        self.cutoffs.merge(cutoffs);
+    }
+
+    /// The number of operations in the holes that wait.
+    pub fn waiting_expired_operations(&self) -> u64 {
+        self.waiting.iter().map(|it| it.expired_operations).sum()
+    }
+
+    /// Adds the next operation or hole of the log at the time `now`, which may be that of any monotonic clock. Operations that the archive has
     /// already are ignored.
     pub fn push(
         &mut self,
-        operation: ArchivedOperation,
+        mut operation: ArchivedOperation,
         now: Duration,
     ) -> Result<(), ArchiveContinuityError> {
         let last = self.last();
@@ -143,10 +157,11 @@ impl ArchiveSegmentBuilder {
         if position.index == last.index {
             return self.compare(position, last);
         }
-        if position.index != last.index + 1 {
+        operation.trim_hole_through(last.index);
+        if operation.first_index() != last.index + 1 {
             return Err(ArchiveContinuityError::Skipped {
                 last: last.index,
-                found: position.index,
+                found: operation.first_index(),
             });
         }
         self.compare(position, operation.position_after(last))?;
@@ -159,18 +174,27 @@ impl ArchiveSegmentBuilder {
         if self.waiting.is_empty() {
             self.waiting_since = now;
         }
+        if let Some(previous) = self.waiting.pop_if(|it| it.is_hole() && operation.is_hole()) {
+            operation.expired_operations += previous.expired_operations;
+            self.waiting_bytes -= previous.weight() + OPERATION_OVERHEAD;
+        }
         self.waiting_bytes += operation.weight() + OPERATION_OVERHEAD;
         self.waiting.push(operation);
         Ok(())
     }
 
-    /// The operations of the next segment: whole submissions of one format.
+    /// The operations of the next segment: whole submissions of one format, unless holes hide all their ends.
     fn writable(&self) -> &[ArchivedOperation] {
+        let last_hole = || {
+            let full = self.is_full().then_some(&self.waiting)?;
+            full.iter().rposition(ArchivedOperation::is_hole)
+        };
         let end = match self.plain_count() {
             0 => self
                 .waiting
                 .iter()
                 .rposition(ArchivedOperation::ends_submission)
+                .or_else(last_hole)
                 .map_or(0, |last| last + 1),
             plain => plain,
         };
@@ -205,12 +229,12 @@ impl ArchiveSegmentBuilder {
         let Some(last) = operations.last().map(|operation| operation.position) else {
             return Ok(None);
         };
-        let bytes = if level >= FeatureLevel::CHUNKS || operations.iter().any(|operation| operation.is_erased)
-        {
-            segment::encode_compressed(self.cluster, self.end, operations)
-        } else {
-            segment::encode(self.cluster, self.end, operations)
-        };
+        let bytes =
+            if level >= FeatureLevel::CHUNKS || operations.iter().any(ArchivedOperation::has_stored_hashes) {
+                segment::encode_with_cutoffs(self.cluster, self.end, operations, &self.cutoffs)
+            } else {
+                segment::encode(self.cluster, self.end, operations)
+            };
         let bytes = bytes.ok_or_else(|| {
             ArchiveError::permanent(format!(
                 "operations {} to {} cannot be encoded as a segment: check the log with 'raftctl verify'",
@@ -277,6 +301,9 @@ impl ArchiveSegmentBuilder {
         }
         for operation in self.waiting.drain(..archived) {
             self.waiting_bytes -= operation.weight() + OPERATION_OVERHEAD;
+        }
+        if let Some(first) = self.waiting.first_mut() {
+            first.trim_hole_through(end.index);
         }
         self.end = end;
         self.end_seen = wall;
@@ -451,6 +478,7 @@ mod tests {
                 data,
                 attributes: None,
                 is_erased: false,
+                expired_operations: 0,
             };
             chain
                 .push(operation, Duration::from_secs(10 * last.index))

@@ -37,12 +37,16 @@ pub struct ContiguousArchiveRangeView {
     pub received_from: i64,
     /// When its last operations were received.
     pub received_to: i64,
+    /// The end of its last segment with holes, for operations that had expired before they were archived.
+    pub holes_through: Option<u64>,
 }
 
 /// Describes the archive of a cluster. Fails only if the store does.
 pub async fn view(store: &ArchiveStore, cluster: u64) -> Result<ArchivedClusterView, ArchiveError> {
     let survey = ArchiveScanResult::of(store, cluster).await?;
     let snapshots = &survey.contents.snapshots;
+    let with_holes = survey.heads.iter().filter(|head| head.has_holes);
+    let ends_with_holes = with_holes.map(|head| head.after.index);
     let chains = survey
         .chains()
         .into_iter()
@@ -53,6 +57,9 @@ pub async fn view(store: &ArchiveStore, cluster: u64) -> Result<ArchivedClusterV
             snapshots: chain.snapshots(snapshots).map(|name| name.index).collect(),
             received_from: chain.times.earliest,
             received_to: chain.times.latest,
+            holes_through: ends_with_holes
+                .clone()
+                .rfind(|end| (chain.first..=chain.last).contains(end)),
         });
     let newest = survey.snapshots.values().next_back();
     Ok(ArchivedClusterView {

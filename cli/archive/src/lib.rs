@@ -47,6 +47,7 @@
 //! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes to its prefix |
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
 //! | a replicator that may hold the next operation does not respond | the gap waits for it, for five minutes at most |
+//! | operations have expired before they were read | their segment has holes instead, and the cutoffs that these obey. The chain goes on. Expiry never changes an object |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |
 //! | an archiver of an earlier version ran at feature level 3 | its operations lack their attributes, and are archived again as far as the cluster has them. Readers prefer those with attributes ([`contents::ArchiveContents`]) |
 //! | objects are lost | the archiver notices it within a minute. It writes their operations again, or else a snapshot after them |

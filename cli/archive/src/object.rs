@@ -7,7 +7,8 @@
 //! | 8 | `raftarch` |
 //! | 1 | format version: see [`ArchiveObjectFormat`] and [`SegmentEncoding`] |
 //! | 1 | kind: 1 segment, 2 gap, 3 snapshot |
-//! | 2 | zeros |
+//! | 1 | 1 if the segment has an `$expire` operation that is no tombstone, otherwise 0 |
+//! | 1 | zero |
 //! | 4 | from version 4 on, the length that the object would have without compression; otherwise zeros |
 //! | 8 | cluster ID |
 //! | 8 + 8 | first and last operation |
@@ -29,6 +30,8 @@
 //!
 //! Version 4 is a segment with the head of version 2 and a compressed body. Only the archives of clusters at feature level 5 have it.
 //! Version 5 is the same with the head of version 1. Only a compressed body can have tombstones, so an erasure turns version 1 into it.
+//!
+//! Version 6 is a segment of version 4 with holes, which stand for operations that had expired before they were archived.
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -51,8 +54,10 @@ const MAGIC: &[u8; 8] = b"raftarch";
 const MANY_HEADERS_VERSION: u8 = 3;
 /// The version of a segment with [`SegmentEncoding::Compressed`].
 const COMPRESSED_VERSION: u8 = 4;
-/// The version of such a segment in [`ArchiveObjectFormat::Plain`], which is the latest.
+/// The version of such a segment in [`ArchiveObjectFormat::Plain`].
 const COMPRESSED_PLAIN_VERSION: u8 = 5;
+/// The version of a compressed segment with holes, which is the latest.
+const HOLES_VERSION: u8 = 6;
 
 /// The format of an object. Its number is the version in the head of an object with [`SegmentEncoding::Basic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -219,6 +224,10 @@ pub struct ArchiveObjectHeader {
     pub times: ReceivedTimeRange,
     /// The log times of its first and last operation; 0 if they have none, or are not known.
     pub log_times: (UnixMicros, UnixMicros),
+    /// Some of its operations had expired before they were archived. Only a compressed segment can have holes.
+    pub has_holes: bool,
+    /// It has an `$expire` operation that is no tombstone. So a restore finds its cutoffs without reading all segments.
+    pub has_expiry_record: bool,
     pub(crate) body_bytes: u64,
     pub(crate) body_crc: u32,
 }
@@ -242,6 +251,8 @@ impl ArchiveObjectHeader {
             after,
             times,
             log_times: Default::default(),
+            has_holes: false,
+            has_expiry_record: false,
             body_bytes: body.len() as u64,
             body_crc: crc32fast::hash(body),
         }
@@ -275,10 +286,11 @@ impl ArchiveObjectHeader {
             SegmentEncoding::Compressed { .. } if self.format == ArchiveObjectFormat::Plain => {
                 COMPRESSED_PLAIN_VERSION
             }
+            SegmentEncoding::Compressed { .. } if self.has_holes => HOLES_VERSION,
             SegmentEncoding::Compressed { .. } => COMPRESSED_VERSION,
         });
         out.put_u8(self.kind.number());
-        out.put_bytes(0, 2);
+        out.put_u16_le(self.has_expiry_record.into());
         out.put_u32_le(match self.encoding {
             SegmentEncoding::Basic | SegmentEncoding::ManyHeaders => 0,
             SegmentEncoding::Compressed { uncompressed_bytes } => uncompressed_bytes,
@@ -321,7 +333,7 @@ impl ArchiveObjectHeader {
         let format = match version {
             _ if version == ArchiveObjectFormat::Plain as u8 => ArchiveObjectFormat::Plain,
             _ if version == ArchiveObjectFormat::Attributes as u8 => ArchiveObjectFormat::Attributes,
-            MANY_HEADERS_VERSION | COMPRESSED_VERSION => ArchiveObjectFormat::Attributes,
+            MANY_HEADERS_VERSION | COMPRESSED_VERSION | HOLES_VERSION => ArchiveObjectFormat::Attributes,
             COMPRESSED_PLAIN_VERSION => ArchiveObjectFormat::Plain,
             _ => return Err(ObjectDecodeError::Version(version)),
         };
@@ -333,11 +345,11 @@ impl ArchiveObjectHeader {
             more = more.map(|_| from.get_u64_le());
         }
         let [attributes_before, attributes_after, first_time, last_time] = more;
-        from.advance(2);
+        let has_expiry_record = from.get_u16_le() == 1;
         let uncompressed_bytes = from.get_u32_le();
         let encoding = match version {
             MANY_HEADERS_VERSION => SegmentEncoding::ManyHeaders,
-            COMPRESSED_VERSION | COMPRESSED_PLAIN_VERSION => {
+            COMPRESSED_VERSION | COMPRESSED_PLAIN_VERSION | HOLES_VERSION => {
                 SegmentEncoding::Compressed { uncompressed_bytes }
             }
             _ => SegmentEncoding::Basic,
@@ -380,6 +392,8 @@ impl ArchiveObjectHeader {
             },
             times,
             log_times: (UnixMicros(first_time), UnixMicros(last_time)),
+            has_holes: version == HOLES_VERSION,
+            has_expiry_record,
             body_bytes,
             body_crc,
         })
@@ -434,7 +448,7 @@ fn check_crc(computed: u32, found: u32) -> Result<(), ObjectDecodeError> {
 pub enum ObjectDecodeError {
     /// Its head is intact, and another binary may be able to read it.
     #[error(
-        "it has format version {0}, and this binary reads up to version {COMPRESSED_PLAIN_VERSION}: use a newer binary"
+        "it has format version {0}, and this binary reads up to version {HOLES_VERSION}: use a newer binary"
     )]
     Version(u8),
     /// No binary can read it.

@@ -45,7 +45,8 @@ pub(crate) async fn of_object(
     Ok(read.map_err(|error| error.with_advice(REMEDY))?.1)
 }
 
-/// Passes the `wanted` operations to `take`, a segment at a time, with its head. They must continue `last`, if that is known.
+/// Passes the `wanted` operations to `take`, a segment at a time, with its head. They must continue `last`, if that is known. A hole
+/// among them may end after them.
 pub async fn read<E: From<ArchiveError>>(
     store: &ArchiveStore,
     contents: &ArchiveContents,
@@ -90,7 +91,10 @@ pub(crate) async fn read_segments<E: From<ArchiveError>>(
         }
         segment
             .operations
-            .retain(|operation| (next..=*wanted.end()).contains(&operation.position.index));
+            .retain(|operation| next <= operation.position.index && operation.first_index() <= *wanted.end());
+        if let Some(first) = segment.operations.first_mut() {
+            first.trim_hole_through(next.saturating_sub(1));
+        }
         rules.mask(&mut segment);
         take(segment)?;
         next = head.after.index + 1;

@@ -4,6 +4,7 @@ use std::future::Future;
 
 use bytes::Bytes;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use crate::{
     consumers::ExportedConsumerTable, delivery::ExecutorProgressRecord, error::ArchiveError,
@@ -78,8 +79,8 @@ pub trait ArchiveSourceLogStream: Send {
 /// The next part of a log.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ArchiveSourceReadEvent {
-    /// Operations without gaps.
-    Operations(Vec<LoggedOperation>),
+    /// Operations without gaps, and the cutoffs that the holes among them obey.
+    Operations(Vec<LoggedOperation>, ExpiryCutoffs),
     /// All operations that were committed at the start were read.
     End,
     /// No replicator that responds holds the next operation.

@@ -149,6 +149,7 @@ impl ArchiveStore {
         let ArchiveSegment {
             mut operations,
             blocks,
+            cutoffs,
             ..
         } = ArchiveSegment::decode(&whole, body).map_err(undecodable)?;
         let first = listed.first;
@@ -158,6 +159,7 @@ impl ArchiveStore {
                 head: whole,
                 operations,
                 blocks,
+                cutoffs,
             });
         }
         if first > last {
@@ -177,6 +179,7 @@ impl ArchiveStore {
             },
             operations,
             blocks,
+            cutoffs,
         })
     }
 

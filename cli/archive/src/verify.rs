@@ -12,7 +12,7 @@ use crate::{
     object::{ArchiveObjectHeader, ArchivePosition},
     operations::segments,
     scan::ArchiveScanResult,
-    segment::{ArchivedOperation, position_at},
+    segment::{ArchivedOperation, has_position, position_at},
     snapshot,
     store::ArchiveStore,
 };
@@ -40,6 +40,8 @@ pub struct ArchiveVerifyReport {
     pub unavailable: u64,
     /// Number of the operations that are known to have had attributes, and that an archiver of an earlier version has written without them.
     pub without_attributes: u64,
+    /// Number of the operations that had expired before they were archived. The archive has holes instead.
+    pub expired_operations: u64,
 }
 
 /// Checks the archive of a cluster. `seen` is called with the number of bytes of each object. Fails only if the store does.
@@ -136,6 +138,7 @@ impl<'a> ArchiveVerifier<'a> {
                 problems: Vec::new(),
                 unavailable: 0,
                 without_attributes: 0,
+                expired_operations: 0,
             },
         }
     }
@@ -193,7 +196,11 @@ impl<'a> ArchiveVerifier<'a> {
             self.record_problem(self.store.discontinuous(last, head, name).to_string());
         }
         self.last = Some(after);
-        self.verified.operations += operations.len() as u64;
+        for operation in operations {
+            self.verified.operations += u64::from(!operation.is_hole());
+            let expired = &mut self.verified.expired_operations;
+            *expired = expired.saturating_add(operation.expired_operations);
+        }
         self.compare_snapshots(head, operations);
     }
 
@@ -217,7 +224,7 @@ impl<'a> ArchiveVerifier<'a> {
                     let problem = self.store.corrupt(&manifest, &why).to_string();
                     self.verified.problems.push(problem);
                 }
-                None => {}
+                None => self.verified.snapshots += u64::from(has_position(head, operations, position)),
             }
         }
     }

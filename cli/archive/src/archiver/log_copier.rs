@@ -82,7 +82,10 @@ impl<'a, S: ArchiveSource> ArchiveLogUploader<'a, S> {
                 _ = awaited.changed() => None,
                 () = sleep_until(due.unwrap_or(self.retry_at)), if due.is_some() => self.try_write().await?,
                 next = operations.next() => match next {
-                    Ok(ArchiveSourceReadEvent::Operations(read)) => self.take(read).await?,
+                    Ok(ArchiveSourceReadEvent::Operations(read, cutoffs)) => {
+                        self.chain.carry_cutoffs(&cutoffs);
+                        self.take(read).await?
+                    }
                     Ok(ArchiveSourceReadEvent::End) => self.flush().await?.or(Some(ArchiverSessionEnd::Complete)),
                     Ok(ArchiveSourceReadEvent::SourceChanged) => self.flush().await?.or(Some(ArchiverSessionEnd::Outdated)),
                     Ok(ArchiveSourceReadEvent::NoLongerHeld) => {

@@ -76,6 +76,15 @@ pub enum ArchiverEvent {
     /// The operations from the first to the second stay without their attributes: an archiver of an earlier version has written them, and the
     /// cluster has dropped them.
     WithoutAttributes(u64, u64),
+    /// A new segment has holes, because operations had expired before they were archived.
+    Expired {
+        /// The number of these operations.
+        operations: u64,
+        /// The first index of the segment.
+        first: u64,
+        /// Its last index.
+        last: u64,
+    },
     /// The archive has a snapshot at this operation.
     Snapshot(ArchivePosition),
     /// There is no new snapshot for this reason. It will be tried again.
@@ -207,6 +216,7 @@ impl<S> ArchiverSession<'_, S> {
             CreateObjectOutcome::Created => own,
             CreateObjectOutcome::AlreadyExists => self.store.read_log(self.cluster, log).await?.0,
         };
+        let expired = chain.waiting_expired_operations();
         chain
             .advance(&head, (self.wall)())
             .map_err(|mismatch| match mismatch {
@@ -216,6 +226,15 @@ impl<S> ArchiverSession<'_, S> {
                     self.store.url()
                 )),
             })?;
+        let operations = expired - chain.waiting_expired_operations();
+        // Another archiver may have been in time.
+        if head.has_holes && operations > 0 {
+            (self.report)(ArchiverEvent::Expired {
+                operations,
+                first: head.first(),
+                last: head.after.index,
+            });
+        }
         self.set_size(self.bytes.get().saturating_add(head.object_bytes()));
         Ok(head)
     }

@@ -1,6 +1,6 @@
 //! Checks that the end of the archive can be restored, and repairs the archive. Writes go on succeeding after objects were lost.
 //!
-//! A **hole** is a range of operations whose objects are missing. It is filled from the cluster. If the cluster has dropped them, or an
+//! A **lost range** has the operations whose objects are missing. It is filled from the cluster. If the cluster has dropped them, or an
 //! object cannot be read, a new snapshot makes the end restorable again. No gap is written then, so that a copy can still be put back.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::{
     chain::{ArchiveContinuityError, ArchiveSegmentBuilder},
     contents::ArchiveContents,
     error::ArchiveError,
-    scan::{ArchiveHole, ArchiveScanResult},
+    scan::{ArchiveScanResult, LostLogRange},
     segment::ArchivedOperation,
     source::{ArchiveSource, ArchiveSourceLogStream as _, ArchiveSourceReadEvent, ArchiveSourceReadLimit},
 };
@@ -24,7 +24,7 @@ const OLDER_INTERVAL: Duration = Duration::from_hours(24);
 /// The delays between requests for a snapshot while the end cannot be restored. Each may copy a large state.
 const SNAPSHOT_DELAYS: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_mins(1), Duration::from_hours(1));
-/// The repair of a hole is abandoned for now if the cluster sends nothing for this time.
+/// The repair of a lost range is abandoned for now if the cluster sends nothing for this time.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The part of the archive that is checked.
@@ -35,7 +35,7 @@ struct ArchiveRepairScope {
     scan: ArchiveScanResult,
 }
 
-/// The result of a check, after all holes were filled that can be.
+/// The result of a check, after all lost ranges were filled that can be.
 enum ArchiveRepairOutcome {
     Restorable,
     /// Only a new snapshot helps.
@@ -128,7 +128,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         }
     }
 
-    /// Checks the archive, and fills its holes. `report` is told if that has to happen before the end can be restored.
+    /// Checks the archive, and fills its lost ranges. `report` is told if that has to happen before the end can be restored.
     async fn repair(
         &self,
         scope: &mut ArchiveRepairScope,
@@ -147,15 +147,15 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                 self.store.url()
             ))));
         }
-        let holes = scope.scan.holes();
-        if !holes.is_empty() {
+        let ranges = scope.scan.lost_ranges();
+        if !ranges.is_empty() {
             let problem = self.problem(&scope.scan);
             if let Some(error) = &problem {
                 report(ArchiverEvent::Unrestorable(error.clone()));
             }
-            // If the cluster has dropped the operations of a hole, it has also dropped those of all earlier holes.
-            for hole in holes.iter().rev() {
-                match self.fill(hole).await {
+            // If the cluster has dropped the operations of a lost range, it has also dropped those of all earlier lost ranges.
+            for range in ranges.iter().rev() {
+                match self.fill(range).await {
                     Ok(true) => {}
                     Err(error) if problem.is_some() && error.is_temporary() => return Err(error),
                     Ok(false) | Err(_) => break,
@@ -210,33 +210,40 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         )))
     }
 
-    /// Archives the operations of a hole again. Returns false if the cluster no longer has them, or the object before them lacks its
+    /// Archives the operations of a lost range again. Returns false if the cluster no longer has them, or the object before them lacks its
     /// attributes, whose hash they continue.
-    async fn fill(&self, hole: &ArchiveHole) -> Result<bool, ArchiveError> {
-        let first = hole.before.index + 1;
-        let time = hole.received.unwrap_or_else(self.wall);
-        let mut chain = ArchiveSegmentBuilder::new(self.cluster, hole.before, Duration::ZERO, time);
+    async fn fill(&self, range: &LostLogRange) -> Result<bool, ArchiveError> {
+        let first = range.before.index + 1;
+        let time = range.received.unwrap_or_else(self.wall);
+        let mut chain = ArchiveSegmentBuilder::new(self.cluster, range.before, Duration::ZERO, time);
         let mut operations = self
             .source
             .operations(self.cluster, first, ArchiveSourceReadLimit::Stopped);
         let mut is_held = true;
-        while is_held && chain.last().index < hole.last {
+        while is_held && chain.last().index < range.last {
             let next = timeout(STALL_TIMEOUT, operations.next()).await.map_err(|_| {
                 ArchiveError::temporary(format!(
                     "operations {first} to {} are missing in {}, and no replicator sends them: see 'raftctl status'",
-                    hole.last,
+                    range.last,
                     self.store.url()
                 ))
             })?;
-            let ArchiveSourceReadEvent::Operations(read) = next? else {
+            let ArchiveSourceReadEvent::Operations(read, cutoffs) = next? else {
                 is_held = false;
                 continue;
             };
-            for operation in read.into_iter().take_while(|read| read.index <= hole.last) {
+            chain.carry_cutoffs(&cutoffs);
+            for operation in read {
+                let mut operation = ArchivedOperation::from_logged(operation, time)?;
+                if operation.first_index() > range.last {
+                    break;
+                }
+                if operation.position.index > range.last {
+                    self.cut_hole(&mut operation, range).await?;
+                }
                 if chain.is_full() {
                     self.write_all(&mut chain).await?;
                 }
-                let operation = ArchivedOperation::from_logged(operation, time)?;
                 if let Some(erasure) = operation.erasure() {
                     self.store_rule(operation.position.index, &erasure).await?;
                 }
@@ -254,6 +261,23 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
             (self.report)(ArchiverEvent::Repaired(first, last));
         }
         Ok(is_held)
+    }
+
+    /// Lets a hole end with a lost range. The next object has the hashes there, and its first operation stands in for term and time.
+    async fn cut_hole(&self, hole: &mut ArchivedOperation, range: &LostLogRange) -> Result<(), ArchiveError> {
+        let (head, operations) = self.store.read_segment(self.cluster, range.next).await?;
+        let next = operations.first();
+        hole.expired_operations -= hole.position.index - range.last;
+        hole.position = head.before;
+        hole.term = next.map_or(hole.term, |next| next.term);
+        if let Some(attributes) = &mut hole.attributes {
+            attributes.hash = head.before.attributes_hash;
+            attributes.time = next
+                .and_then(ArchivedOperation::log_time)
+                .unwrap_or(attributes.time);
+            attributes.continues = false;
+        }
+        Ok(())
     }
 
     async fn write_all(&self, chain: &mut ArchiveSegmentBuilder) -> Result<(), ArchiveError> {

@@ -11,6 +11,8 @@ use std::{sync::Arc, time::Duration};
 use prost::Message as _;
 use raftlog_client::{Endpoint, Error as ClientError, Selection, Watch};
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio::{
     sync::mpsc,
     task::JoinHandle,
@@ -114,7 +116,10 @@ impl ArchiverLogReadTask {
                 }
                 // This task is aborted together with the receiver.
                 let _ = sender
-                    .send(Ok(ArchiveSourceReadEvent::Operations(group.operations)))
+                    .send(Ok(ArchiveSourceReadEvent::Operations(
+                        group.operations,
+                        group.cutoffs,
+                    )))
                     .await;
             }
             if let Some(end) = end {
@@ -133,6 +138,7 @@ type SourceReadResult = Result<ArchiveSourceReadEvent, ArchiveError>;
 #[derive(Default)]
 struct ArchiverReadAheadBatch {
     operations: Vec<LoggedOperation>,
+    cutoffs: ExpiryCutoffs,
     /// The sender of the last message.
     replicator: Option<Endpoint>,
     /// The replicator had no later operations.
@@ -162,6 +168,9 @@ impl ArchiverReadAheadBatch {
                 .operations
                 .last()
                 .is_some_and(|last| last.index >= batch.commit_index);
+            for (prefix, cutoff) in watch.cutoffs() {
+                self.cutoffs.raise(prefix, OperationIndex(cutoff));
+            }
             self.replicator = watch.replicator().cloned();
             self.operations.extend(batch.operations);
         }

@@ -158,6 +158,7 @@ impl ArchiveSource for ClusterArchiveSource {
         };
         for _ in 0..raftlog_application::table::GROUPS_MAX {
             let request = ExportConsumersRequest {
+                feature_level_max: FeatureLevel::LATEST.get().into(),
                 known_revision: Some(known),
                 after: table
                     .consumers

@@ -79,7 +79,8 @@ async fn to_segment(
         if !rules.mask(&mut segment) {
             return Ok(());
         }
-        let new = segment::encode_compressed(head.cluster, head.before, &segment.operations);
+        let new =
+            segment::encode_with_cutoffs(head.cluster, head.before, &segment.operations, &segment.cutoffs);
         let new = new.ok_or_else(|| store.corrupt(&path, "its operations do not fit into a segment"))?;
         drop(segment);
         if store.replace(&path, old, new.into()).await? == ReplaceObjectOutcome::Replaced {

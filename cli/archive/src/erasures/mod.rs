@@ -23,7 +23,7 @@ use crate::{
     names::{self, ErasureRuleObjectName},
     object::{ArchiveObjectFormat, SegmentEncoding},
     read_ahead,
-    segment::ArchiveSegment,
+    segment::{ArchiveSegment, ArchivedOperation},
     store::ArchiveStore,
 };
 pub use progress::{ArchiveErasureProgress, progress, progress_of_rules};
@@ -57,8 +57,8 @@ impl ArchiveErasureRules {
         Ok(Self::new(all, BTreeSet::new()))
     }
 
-    pub(crate) fn selects(&self, index: u64, subject: &str) -> bool {
-        self.ignored.contains(&index) || self.mask.selects(OperationIndex(index), subject)
+    pub(crate) fn selects(&self, operation: &ArchivedOperation) -> bool {
+        self.ignored.contains(&operation.position.index) || operation.is_selected_by(&self.mask)
     }
 
     /// Turns the selected operations into tombstones, and drops the blocks that have their data. Returns whether there were any.
@@ -74,7 +74,7 @@ impl ArchiveErasureRules {
             .iter_mut()
             .take_while(|it| it.position.index <= last)
         {
-            if !operation.is_erased && self.selects(operation.position.index, operation.subject()) {
+            if !operation.is_erased && self.selects(operation) {
                 operation.erase();
                 changed.insert(OperationIndex(operation.position.index));
             }

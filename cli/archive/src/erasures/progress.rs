@@ -7,7 +7,6 @@ use crate::{
     contents::{ArchiveContents, ArchivedErasureRuleListing, covering},
     descendants::recorded_fork,
     error::ArchiveError,
-    object::ArchivePosition,
     operations,
     store::ArchiveStore,
 };
@@ -89,18 +88,27 @@ async fn predecessor(
     if others.is_empty() || next.is_none() {
         return Ok(None);
     }
-    let own = first_hashes(store, contents.cluster).await?;
+    let own = store.contents(contents.cluster).await?;
     for other in others {
-        if own.is_some() && first_hashes(store, other).await? == own {
+        let theirs = store.contents(other).await?;
+        if has_beginning_of(store, &own, &theirs).await? || has_beginning_of(store, &theirs, &own).await? {
             return Ok(Some(other));
         }
     }
     Ok(None)
 }
 
-async fn first_hashes(store: &ArchiveStore, cluster: u64) -> Result<Option<ArchivePosition>, ArchiveError> {
-    let operations = operations::of_object(store, &store.contents(cluster).await?, 1).await?;
-    Ok(operations.first().map(|first| first.position))
+/// Whether `other` has the position of the first operation of `own`, or of the end of its first hole.
+async fn has_beginning_of(
+    store: &ArchiveStore,
+    own: &ArchiveContents,
+    other: &ArchiveContents,
+) -> Result<bool, ArchiveError> {
+    let Some(first) = operations::of_object(store, own, 1).await?.into_iter().next() else {
+        return Ok(false);
+    };
+    let candidates = operations::of_object(store, other, first.position.index).await?;
+    Ok(candidates.iter().any(|it| it.position == first.position))
 }
 
 /// A plain segment in the range of an erasure by subject.

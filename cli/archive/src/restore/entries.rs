@@ -4,6 +4,7 @@ use raftlog_application::attributes::OperationAttributes;
 use raftlog_application::entry::{
     self, ClientSessionSequence, LogEntry, Payload, Submission, SubmissionOperations,
 };
+use raftlog_application::feature_gate::FeatureGateState;
 use raftlog_application::parked::ParkedOperationSet;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::restored;
@@ -13,7 +14,7 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 
 use super::RestoreErasureSelection;
-use crate::{error::ArchiveError, segment::ArchivedOperation};
+use crate::{error::ArchiveError, object::ArchivePosition, segment::ArchivedOperation};
 
 /// The end of a log that is being rebuilt.
 pub(super) struct LogRebuilder {
@@ -143,6 +144,9 @@ impl LogRebuilder {
             if last.erasure().is_some() {
                 self.raise_level(term, FeatureLevel::CHUNKS)?;
             }
+            if last.expiry_record().is_some() {
+                self.raise_level(term, FeatureLevel::EXPIRY)?;
+            }
             let payload = self.payload(submission, last)?;
             self.push(term, payload)?;
             if position.index == self.mark {
@@ -161,6 +165,68 @@ impl LogRebuilder {
                 ));
             }
         }
+        Ok(())
+    }
+
+    /// Moves the state past operations among which there are holes. They get no entries, so a snapshot has to follow. Erases them as
+    /// [`LogRebuilder::add`] would, and gives them the hashes of this log.
+    pub(super) fn pass_over(&mut self, operations: &mut [ArchivedOperation]) -> Result<(), ArchiveError> {
+        for operation in operations {
+            self.raise_level(Term(operation.term), FeatureLevel::EXPIRY)?;
+            let is_selected = self.erasure.matches(operation);
+            self.has_all_data &=
+                !(is_selected || operation.is_erased || self.erasure.may_match_in(operation));
+            if is_selected {
+                operation.erase();
+            }
+            self.rehash(operation);
+            self.last = LogPosition {
+                index: self.last.index + operation.expired_operations.max(1),
+                term: self.last.term.max(Term(operation.term)),
+            };
+            let state = &mut self.state;
+            state.operation_index = OperationIndex(operation.position.index);
+            state.running_hash = operation.position.running_hash;
+            state.attributes_hash = operation.position.attributes_hash;
+            state.time = operation.log_time().unwrap_or(state.time);
+            state.outputs += u64::from(operation.is_output());
+            if let Some(stamp) = self.stamp.take() {
+                state
+                    .sessions
+                    .append(&stamp, self.last.index, state.operation_index);
+            }
+        }
+        Ok(())
+    }
+
+    /// Computes those hashes of the next operation or hole again that differ from the archived cluster's.
+    fn rehash(&self, operation: &mut ArchivedOperation) {
+        let ArchivePosition {
+            index,
+            running_hash,
+            attributes_hash,
+        } = &mut operation.position;
+        if !self.has_all_data {
+            let term = Term(operation.term);
+            *running_hash = entry::running_hash(
+                self.state.running_hash,
+                OperationIndex(*index),
+                term,
+                &operation.data,
+            );
+        }
+        if !(self.has_all_data && self.has_all_attributes)
+            && let Some(attributes) = &mut operation.attributes
+        {
+            attributes.hash = attributes.expected_hash(self.state.attributes_hash);
+            *attributes_hash = attributes.hash;
+        }
+    }
+
+    /// Records that operations without entries have used expiry. A snapshot has to follow.
+    pub(super) fn reject_old_archivers(&mut self) -> Result<(), ArchiveError> {
+        self.raise_level(self.last.term, FeatureLevel::EXPIRY)?;
+        self.state.feature_gate = FeatureGateState::Used;
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | the hashes of later operations | they are computed again |
 //! | the hashes in the snapshot before the log, if it stands for an erased operation | they are random |
+//! | the hashes of a hole that may stand for an erased operation, or follows one | they are derived from those before it |
 //! | errors of consumers' workers, which may quote the data | they are removed |
 //! | parked operations, sessions, results and idempotency keys | no restore of an executor without state has them |
 //! | the state of a state machine | the erasure is rejected |
@@ -46,7 +47,15 @@ pub struct RestoreErasureMatches {
 
 impl RestoreErasureSelection {
     pub(super) fn matches(&self, operation: &ArchivedOperation) -> bool {
-        self.indexes.contains(&operation.position.index) || self.subjects.contains(operation.subject())
+        !operation.is_hole()
+            && (self.indexes.contains(&operation.position.index)
+                || self.subjects.contains(operation.subject()))
+    }
+
+    /// Whether this is a hole whose hashes may depend on selected operations.
+    pub(super) fn may_match_in(&self, hole: &ArchivedOperation) -> bool {
+        let mut inside = self.indexes.range(hole.first_index()..=hole.position.index);
+        hole.is_hole() && (!self.subjects.is_empty() || inside.next().is_some())
     }
 
     /// The envelope and the data with which an operation is restored.
@@ -67,7 +76,9 @@ impl ArchiveRestore<'_> {
         let mut unmatched = erasure.subjects.clone();
         let mut count = 0;
         let mut hashes_from = erasure.indexes.first().copied().unwrap_or(u64::MAX);
+        let mut has_holes = false;
         let mut take = |segment: ArchiveSegment| {
+            has_holes |= segment.head.has_holes;
             for operation in segment
                 .operations
                 .iter()
@@ -80,7 +91,7 @@ impl ArchiveRestore<'_> {
             Ok::<_, ArchiveError>(())
         };
         self.read(self.first..=self.target.index, None, &mut take).await?;
-        let knows_all_subjects = self.first == 1 && self.plain.is_empty();
+        let knows_all_subjects = self.first == 1 && self.plain.is_empty() && !has_holes;
         if let Some(subject) = unmatched.first().filter(|_| knows_all_subjects) {
             return Err(ArchiveError::permanent(format!(
                 "cannot erase the subject {subject:?}: no operation up to {} has it; give a whole subject, as 'raftctl archive read \

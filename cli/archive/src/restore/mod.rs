@@ -19,6 +19,7 @@ mod buffered;
 mod directory;
 mod entries;
 mod erasure;
+mod expiry;
 mod feature_level;
 mod history;
 mod moved_history;
@@ -49,7 +50,7 @@ use crate::{
     erasures::ArchiveErasureRules,
     error::{ArchiveError, unless_temporary},
     names::{self, SnapshotObjectName},
-    object::{ArchiveObjectFormat, ArchivePosition},
+    object::{ArchiveObjectFormat, ArchiveObjectHeader, ArchivePosition},
     operations,
     scan::{ArchiveDefect, ArchiveScanResult},
     segment::ArchiveSegment,
@@ -60,6 +61,7 @@ use buffered::BufferedDisk;
 use directory::{NodeDirectoryWriter, RestoredSnapshotWriter};
 use entries::LogRebuilder;
 pub use erasure::{RestoreErasureMatches, RestoreErasureSelection};
+pub use expiry::{RestoreExpiryPolicy, RestoredExpiry};
 pub use rules::UndoneErasureCounts;
 use tables::ArchivedConsumerTableLookup;
 pub use tables::ConsumerRestoreCaveats;
@@ -88,7 +90,7 @@ pub struct ArchiveRestore<'a> {
     pub received: Option<i64>,
     /// Its log time, if it has any.
     pub time: Option<UnixMicros>,
-    /// The operation that was asked for, if that is inside a submission. The target is then the last operation before that submission.
+    /// The operation that was asked for, if that is inside a submission or a hole. The target is then the last operation before that.
     pub rounded_from: Option<u64>,
     /// The last operation in the archive.
     pub last: u64,
@@ -110,6 +112,10 @@ pub struct ArchiveRestore<'a> {
     rules: ArchiveErasureRules,
     /// Set by [`ArchiveRestore::ignore_erasures`].
     pub undone: Option<UndoneErasureCounts>,
+    /// Set by [`ArchiveRestore::plan_expiry`], if the restored operations have a hole or an `$expire`.
+    pub expiry: Option<RestoredExpiry>,
+    /// The heads of all segments with either.
+    expiry_heads: Vec<ArchiveObjectHeader>,
     /// The first operation that can be restored.
     first: u64,
     /// Operations are restored for clients to read.
@@ -273,6 +279,8 @@ impl<'a> ArchiveRestore<'a> {
             erased: None,
             rules: ArchiveErasureRules::read(store, contents).await?,
             undone: None,
+            expiry: None,
+            expiry_heads: survey.expiry_heads(),
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,
@@ -373,6 +381,7 @@ impl<'a> ArchiveRestore<'a> {
         seen: &mut dyn FnMut(u64),
     ) -> Result<RestoredNodeIdentity, ArchiveError> {
         self.check_erasures()?;
+        self.check_holes_in_log()?;
         let mut disk = BufferedDisk::new(disk);
         if self.retains_all {
             retain_all::remember(&mut disk).map_err(|error| ArchiveError::permanent(error.to_string()))?;
@@ -546,7 +555,7 @@ impl<'a> ArchiveRestore<'a> {
             _ => operations::of_object(self.store, &self.contents, index)
                 .await?
                 .iter()
-                .find(|operation| operation.position.index >= index && operation.ends_submission())
+                .find(|operation| operation.position.index >= index && operation.may_end_segment())
                 .map(|operation| (operation.position, operation.term, operation.log_time()))
                 .ok_or_else(|| missing(self.store, &self.contents, index))?,
         };
@@ -727,8 +736,11 @@ impl<'a> ArchiveRestore<'a> {
         last: Option<ArchivePosition>,
         take: &mut impl FnMut(ArchiveSegment) -> Result<(), ArchiveError>,
     ) -> Result<(), ArchiveError> {
-        let mut take = |segment: ArchiveSegment| {
+        let mut take = |mut segment: ArchiveSegment| {
             self.check_rules_of(&segment)?;
+            if let Some(expiry) = &self.expiry {
+                expiry.mask(&mut segment);
+            }
             take(segment)
         };
         operations::read_segments(self.store, &self.contents, &self.rules, wanted, last, &mut take).await

@@ -39,6 +39,7 @@ impl ArchiveRestore<'_> {
     ) -> Result<RestoredNodeIdentity, ArchiveError> {
         assert!(self.can_move_history(), "the cluster keeps its history in chunks");
         self.check_erasures()?;
+        self.check_holes_after_move()?;
         let beginning = self.log_start(LARGEST_VOLUME, random).await?;
         let start = RetainedHistoryStart {
             entry: beginning.entry.index,
@@ -48,6 +49,9 @@ impl ArchiveRestore<'_> {
         let mut directory = NodeDirectoryWriter::create(&mut disk, MemberId::random(random))?;
         directory.record_moved_history(start)?;
         let mut sealing = RestoredChunkWriter::new(replicator, MemberId::random(random), start.position);
+        if let Some(expiry) = &self.expiry {
+            sealing.apply_cutoffs(&expiry.cutoffs);
+        }
         let snapshot = self
             .within_log()
             .map_or(self.target, |newest| newest.metadata.position);
@@ -55,9 +59,13 @@ impl ArchiveRestore<'_> {
             self.is_replayed() || self.erased.is_some() || self.without_attributes().is_some();
         let mut entries = if needs_entries {
             let mut entries = self.entries_after(beginning);
-            let mut take = |segment: ArchiveSegment| {
-                entries.add(&segment.operations)?;
+            let mut take = |mut segment: ArchiveSegment| {
                 seen(segment.head.object_bytes());
+                if segment.head.has_holes {
+                    entries.pass_over(&mut segment.operations)?;
+                    return sealing.add_segment(segment);
+                }
+                entries.add(&segment.operations)?;
                 sealing.add_entries(&entries.take(), &segment)
             };
             self.read_from_base(start.position.index.0, snapshot.index, &mut take)
@@ -66,6 +74,11 @@ impl ArchiveRestore<'_> {
         } else {
             self.seal_unchanged(&mut sealing, random, seen).await?
         };
+        if self.expiry.is_some() {
+            entries.reject_old_archivers()?;
+            // The snapshot covers the entry that has raised the level.
+            entries.take();
+        }
         if self.is_replayed() {
             let state = entries.state().clone();
             self.copy_newest_state(&mut directory, entries.last(), state, seen)

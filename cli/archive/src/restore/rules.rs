@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_replicate_log::erasure::ErasureMask;
 
 use super::ArchiveRestore;
@@ -46,7 +46,9 @@ impl ArchiveRestore<'_> {
 
     /// Whether the restored operations have other tombstones than the archived cluster had at the target.
     pub fn has_other_tombstones(&self) -> bool {
-        self.undone.is_some() || self.enforced_erasures().any(|index| index > self.target.index)
+        self.undone.is_some()
+            || self.ignores_expiry()
+            || self.enforced_erasures().any(|index| index > self.target.index)
     }
 
     /// Brings back the data of the erasures with these indexes. It reads their operations, to count them.
@@ -94,12 +96,10 @@ impl ArchiveRestore<'_> {
         let mut undone = UndoneErasureCounts::default();
         let mut take = |segment: ArchiveSegment| {
             for operation in &segment.operations {
-                let index = operation.position.index;
-                let subject = operation.subject();
-                if !mask.selects(OperationIndex(index), subject) {
+                if !operation.is_selected_by(&mask) {
                     continue;
                 }
-                if self.rules.selects(index, subject) {
+                if self.rules.selects(operation) {
                     undone.still_erased += 1;
                 } else if operation.is_erased {
                     undone.lost += 1;

@@ -1,11 +1,12 @@
 //! Writes the restored operations into the chunks of a replicator.
 //!
 //! Compression would take most of the time of a restore. So a block of the archive is copied as it is, if the restored log has the same
-//! hashes before and after it. A block with the data of an erasure does not get here.
+//! hashes before and after it. A block with the data of an erasure does not get here, and one with expired operations is not copied.
 
 use raftlog_application::entry::LogEntry;
 use raftlog_history::{HistoryDirectoryWriter, OfflineReplicatorLogError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::DiskBackend;
 
@@ -21,13 +22,28 @@ const COPIED_BYTES_MIN: usize = 16 << 10;
 pub(super) struct RestoredChunkWriter<'a> {
     disk: &'a mut dyn DiskBackend,
     writer: HistoryDirectoryWriter,
+    cutoffs: ExpiryCutoffs,
 }
 
 impl<'a> RestoredChunkWriter<'a> {
     /// For an empty directory with the ID `owner`, whose history begins after `base`.
     pub(super) fn new(disk: &'a mut dyn DiskBackend, owner: MemberId, base: OperationPosition) -> Self {
         let writer = HistoryDirectoryWriter::new(owner, base);
-        Self { disk, writer }
+        Self {
+            disk,
+            writer,
+            cutoffs: ExpiryCutoffs::new(),
+        }
+    }
+
+    /// Gives the directory these cutoffs, and turns the operations below them into holes.
+    pub(super) fn apply_cutoffs(&mut self, cutoffs: &ExpiryCutoffs) {
+        self.writer.carry_cutoffs(cutoffs);
+        self.cutoffs.merge(cutoffs);
+    }
+
+    fn has_expired(&self, operation: &LogOperation) -> bool {
+        !self.cutoffs.is_empty() && self.cutoffs.has_expired(operation.index, operation.subject())
     }
 
     /// The position of the last operation.
@@ -66,8 +82,9 @@ impl<'a> RestoredChunkWriter<'a> {
             let count = rest.partition_point(|operation| operation.index <= block.last.index);
             let (own, later) = rest.split_at(count);
             rest = later;
-            let is_unchanged =
-                self.last() == block.before && own.last().map(LogOperation::position) == Some(block.last);
+            let is_unchanged = self.last() == block.before
+                && own.last().map(LogOperation::position) == Some(block.last)
+                && !own.iter().any(|it| self.has_expired(it));
             if is_unchanged && block.uncompressed_bytes() >= COPIED_BYTES_MIN {
                 self.writer.push_block(self.disk, own, *block, stored)?;
             } else {
@@ -78,8 +95,11 @@ impl<'a> RestoredChunkWriter<'a> {
     }
 
     fn compress(&mut self, operations: &[LogOperation]) -> Result<(), ArchiveError> {
-        for operation in operations {
-            self.writer.push(self.disk, operation.clone())?;
+        for mut operation in operations.iter().cloned() {
+            if self.has_expired(&operation) {
+                operation.expire();
+            }
+            self.writer.push(self.disk, operation)?;
         }
         Ok(())
     }

@@ -79,30 +79,33 @@ impl<'a> RestoreTargetResolver<'a> {
         Err(self.rejection(&format!("operation {index}"), why, index))
     }
 
-    /// The last operation up to `index` that ends a submission. Each segment does, and so does each snapshot.
-    pub(super) async fn round_down(&self, index: u64) -> Result<u64, ArchiveError> {
-        let is_inside = |head: &&ArchiveObjectHeader| {
+    /// The last operation up to `asked` that is known to end a submission. Each snapshot does, and so does each segment without holes.
+    pub(super) async fn round_down(&self, asked: u64) -> Result<u64, ArchiveError> {
+        let may_be_inside = |head: &ArchiveObjectHeader, index| {
             (head.format, head.kind) == (ArchiveObjectFormat::Attributes, ArchiveObjectKind::Segment)
-                && index < head.after.index
+                && (index < head.after.index || head.has_holes)
         };
-        let Some(head) = self.scan.head_of(index).filter(is_inside) else {
-            return Ok(index);
-        };
-        let operations = self.operations_of(head).await?;
-        let ends = operations.iter().filter(|operation| operation.ends_submission());
-        let ends = ends.map(|operation| operation.position.index);
-        match ends
-            .clone()
-            .rfind(|end| *end <= index)
-            .unwrap_or(head.before.index)
-        {
-            0 => {
-                let end = ends.min().unwrap_or(head.after.index);
-                let why = format!("it is inside the first submission, which ends with operation {end}");
-                Err(self.rejection(&format!("operation {index}"), Some(why), end))
+        let mut index = asked;
+        while let Some(head) = self.scan.head_of(index).filter(|head| may_be_inside(head, index)) {
+            let operations = self.operations_of(head).await?;
+            let ends = operations.iter().filter(|operation| operation.ends_submission());
+            let ends = ends.map(|operation| operation.position.index);
+            if let Some(end) = ends.clone().rfind(|end| *end <= index) {
+                return Ok(end);
             }
-            end => Ok(end),
+            index = head.before.index;
+            if index == 0 {
+                let end = ends.min().unwrap_or(head.after.index);
+                let part = if head.has_holes {
+                    "submission or hole"
+                } else {
+                    "submission"
+                };
+                let why = format!("it is inside the first {part}, which ends with operation {end}");
+                return Err(self.rejection(&format!("operation {asked}"), Some(why), end));
+            }
         }
+        Ok(index)
     }
 
     /// The last operation before this time, in microseconds since 1970; 0 if the archive does not show it.

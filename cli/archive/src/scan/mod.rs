@@ -61,12 +61,14 @@ impl ArchiveDefect {
 
 /// Operations of the log whose objects are missing, before an object that exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ArchiveHole {
+pub(crate) struct LostLogRange {
     /// The position before its first operation.
     pub(crate) before: ArchivePosition,
     /// Its last operation.
     pub(crate) last: u64,
-    /// When the operations after the hole were received, if that is known. The missing operations were received by then.
+    /// The object after it.
+    pub(crate) next: ListedArchiveLogObject,
+    /// When the operations after the lost range were received, if that is known. The missing operations were received by then.
     pub(crate) received: Option<i64>,
 }
 
@@ -254,6 +256,14 @@ impl ArchiveScanResult {
         self.contents.log.iter().map(uncompressed).collect()
     }
 
+    /// The heads of the segments with a hole or an `$expire` operation.
+    pub(crate) fn expiry_heads(&self) -> Vec<ArchiveObjectHeader> {
+        let heads = self.heads.iter().copied();
+        heads
+            .filter(|head| head.has_holes || head.has_expiry_record)
+            .collect()
+    }
+
     /// The last operation of the last intact head.
     pub(crate) fn end(&self) -> u64 {
         self.heads.last().map_or(0, |head| head.after.index)
@@ -302,22 +312,23 @@ impl ArchiveScanResult {
         last == self.heads.last().map(ArchiveObjectHeader::first) && self.end() < index
     }
 
-    /// The holes, in order. Operations that are missing before the first object count only from the newest snapshot on, because retention
+    /// The lost ranges, in order. Operations that are missing before the first object count only from the newest snapshot on, because retention
     /// deletes the earlier ones.
-    pub(crate) fn holes(&self) -> Vec<ArchiveHole> {
+    pub(crate) fn lost_ranges(&self) -> Vec<LostLogRange> {
         let log = &self.contents.log;
-        let hole = |before: ArchivePosition, at: usize| {
+        let range = |before: ArchivePosition, at: usize| {
             let next = log.get(at).filter(|next| next.first > before.index + 1)?;
-            Some(ArchiveHole {
+            Some(LostLogRange {
                 before,
                 last: next.first - 1,
+                next: *next,
                 received: self.head_of(next.first).map(|head| head.times.earliest),
             })
         };
         let newest = self.snapshots.values().next_back();
-        let leading = newest.and_then(|(head, _)| hole(head.after, 0));
+        let leading = newest.and_then(|(head, _)| range(head.after, 0));
         let others = self.heads.iter().filter_map(|head| {
-            hole(
+            range(
                 head.after,
                 log.partition_point(|listed| listed.first <= head.first()),
             )

@@ -2,6 +2,7 @@
 //!
 //! An archiver receives many operations at once, so the times are runs. Each run has two varints: the number of its operations, and the
 //! difference of its time to that of the previous run, or to 0, in `ZigZag` encoding. The runs cover the operations that the head names.
+//! In a segment with holes, a hole counts as one, and a varint with the total precedes the runs.
 //!
 //! An archiver does not know the term before a segment. So the position before the first chunk has the term of the first operation.
 
@@ -9,6 +10,7 @@ use bytes::{Buf as _, Bytes};
 use prost::encoding::encode_varint;
 use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption, record::get_number};
 use raftlog_replicate_log::OperationPosition;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use super::{ArchiveSegment, ArchivedOperation, unzigzag, zigzag};
 use crate::object::{
@@ -31,21 +33,28 @@ struct CompressedSegmentBody {
     /// A time for each operation in the blocks.
     received: Vec<i64>,
     blocks: Vec<CompressedSegmentBlock>,
+    cutoffs: ExpiryCutoffs,
 }
 
 /// The compressed form of the segment with that head. `None` if a reader would not get these operations back.
 pub(super) fn encode(
     uncompressed: &ArchiveObjectHeader,
     operations: &[ArchivedOperation],
+    cutoffs: &ExpiryCutoffs,
 ) -> Option<Vec<u8>> {
     let mut body = Vec::new();
+    let has_holes = operations.iter().any(ArchivedOperation::is_hole);
+    if has_holes {
+        encode_varint(operations.len() as u64, &mut body);
+    }
     put_times(operations, &mut body);
     let before = uncompressed.before.with_term(operations.first()?.term);
-    put_chunks(uncompressed.cluster, before, operations, &mut body).ok()?;
+    put_chunks(uncompressed.cluster, before, operations, cutoffs, &mut body).ok()?;
     let head = ArchiveObjectHeader {
         encoding: SegmentEncoding::Compressed {
             uncompressed_bytes: uncompressed.object_bytes().try_into().ok()?,
         },
+        has_holes,
         body_bytes: body.len() as u64,
         body_crc: crc32fast::hash(&body),
         ..*uncompressed
@@ -68,14 +77,20 @@ fn put_chunks(
     cluster: u64,
     before: OperationPosition,
     operations: &[ArchivedOperation],
+    cutoffs: &ExpiryCutoffs,
     out: &mut Vec<u8>,
 ) -> Result<(), ChunkCorruption> {
-    let mut builder = ChunkBuilder::after(before);
+    let builder_after = |position| {
+        let mut builder = ChunkBuilder::after(position);
+        builder.carry_cutoffs(cutoffs);
+        builder
+    };
+    let mut builder = builder_after(before);
     for operation in operations {
         if builder.is_full() {
             let last = builder.last();
             out.extend_from_slice(&builder.finish(cluster)?);
-            builder = ChunkBuilder::after(last);
+            builder = builder_after(last);
         }
         builder.push(operation.clone().into())?;
     }
@@ -85,7 +100,11 @@ fn put_chunks(
 
 /// Expands a body.
 pub(super) fn expand(head: &ArchiveObjectHeader, body: Bytes) -> Result<ArchiveSegment, ObjectDecodeError> {
-    let CompressedSegmentBody { received, blocks } = split(head, body)?;
+    let CompressedSegmentBody {
+        received,
+        mut blocks,
+        cutoffs,
+    } = split(head, body)?;
     let mut operations = Vec::with_capacity(received.len());
     let mut times = received.into_iter();
     for CompressedSegmentBlock { block, stored } in &blocks {
@@ -101,23 +120,35 @@ pub(super) fn expand(head: &ArchiveObjectHeader, body: Bytes) -> Result<ArchiveS
                 data: operation.data,
                 attributes: operation.attributes,
                 is_erased: operation.is_erased,
+                expired_operations: operation.expired_operations,
             });
         }
     }
+    if head.has_holes {
+        // They are valid only in a chunk with these cutoffs.
+        blocks.clear();
+    }
     Ok(ArchiveSegment {
         head: *head,
+        cutoffs,
         operations,
         blocks,
     })
 }
 
 fn split(head: &ArchiveObjectHeader, mut body: Bytes) -> Result<CompressedSegmentBody, ObjectDecodeError> {
-    let count = usize::try_from(head.after.index.saturating_sub(head.before.index)).unwrap_or(usize::MAX);
+    let count = if head.has_holes {
+        get_number(&mut body).map_err(|_| corrupt("its number of operations is invalid"))?
+    } else {
+        head.after.index.saturating_sub(head.before.index)
+    };
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
     if count > OPERATIONS_MAX {
         return Err(corrupt("it has more operations than any segment"));
     }
     let received = get_times(&mut body, count).ok_or_else(|| corrupt("its times of receipt are invalid"))?;
     let mut blocks = Vec::new();
+    let mut cutoffs = ExpiryCutoffs::new();
     let mut position = head.before;
     while !body.is_empty() {
         let (chunk, own_blocks) = raftlog_chunk::verify(&body)?;
@@ -128,6 +159,7 @@ fn split(head: &ArchiveObjectHeader, mut body: Bytes) -> Result<CompressedSegmen
             block,
             stored: body.slice(block.extent()),
         }));
+        cutoffs.merge(&chunk.cutoffs);
         position = chunk.last.into();
         body.advance(chunk.bytes);
     }
@@ -138,7 +170,11 @@ fn split(head: &ArchiveObjectHeader, mut body: Bytes) -> Result<CompressedSegmen
     if expanded_bytes > OBJECT_BYTES_MAX {
         return Err(corrupt("it expands to more bytes than any segment"));
     }
-    Ok(CompressedSegmentBody { received, blocks })
+    Ok(CompressedSegmentBody {
+        received,
+        blocks,
+        cutoffs,
+    })
 }
 
 fn get_times(from: &mut Bytes, count: usize) -> Option<Vec<i64>> {
@@ -238,7 +274,14 @@ mod tests {
         assert_eq!(head.encoding, SegmentEncoding::Basic);
         let mut body = Vec::new();
         put_times(&operations, &mut body);
-        put_chunks(4, OperationPosition::default(), &operations, &mut body).unwrap();
+        put_chunks(
+            4,
+            OperationPosition::default(),
+            &operations,
+            &ExpiryCutoffs::new(),
+            &mut body,
+        )
+        .unwrap();
         for (after, why) in [
             (head.after, "it expands to more bytes than any segment"),
             (

@@ -5,8 +5,8 @@
 //! varints of Protocol Buffers, those of times signed in `ZigZag` encoding.
 //!
 //! In the format with attributes, the fields of a [record](raftlog_chunk::record) from the time to the envelope precede the length of the
-//! data. Such a segment ends at the end of a submission. From feature level 5 on, it is [compressed] if that makes it shorter. A segment
-//! with tombstones always is, because only chunks store their hashes.
+//! data. Such a segment ends at the end of a submission, or with a hole. From feature level 5 on, it is [compressed] if that makes it
+//! shorter. A segment with tombstones or holes always is, because only chunks store their hashes.
 
 pub mod compressed;
 
@@ -21,7 +21,8 @@ use raftlog_chunk::record::{
 };
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection, make_tombstone};
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureMask, ErasureSelection, make_tombstone};
+use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_time::UnixMicros;
 
 use crate::{
@@ -40,8 +41,10 @@ const NUMBERS_BYTES: usize = 12;
 pub(crate) struct ArchiveSegment {
     pub(crate) head: ArchiveObjectHeader,
     pub(crate) operations: Vec<ArchivedOperation>,
-    /// All blocks of a compressed object, also if `operations` are only a part of it.
+    /// All blocks of a compressed object without holes, also if `operations` are only a part of it.
     pub(crate) blocks: Vec<compressed::CompressedSegmentBlock>,
+    /// The cutoffs that its holes obey.
+    pub(crate) cutoffs: ExpiryCutoffs,
 }
 
 /// A committed operation, and when the archiver received it.
@@ -59,6 +62,8 @@ pub struct ArchivedOperation {
     pub attributes: Option<OperationAttributes>,
     /// It is a tombstone, and has the hashes of the erased operation.
     pub is_erased: bool,
+    /// If not 0, it is a [hole](raftlog_replicate_log::hole) for this many operations, and has the position and the time of the last.
+    pub expired_operations: u64,
 }
 
 impl ArchivedOperation {
@@ -97,6 +102,7 @@ impl ArchivedOperation {
             data: logged.data,
             attributes,
             is_erased: logged.erased,
+            expired_operations: logged.expired_operations,
         })
     }
 
@@ -111,6 +117,47 @@ impl ArchivedOperation {
             return None;
         }
         ErasureSelection::decode(OperationIndex(self.position.index), &self.data)
+    }
+
+    /// Whether one of these erasures selects it. A hole has nothing to erase.
+    pub(crate) fn is_selected_by(&self, mask: &ErasureMask) -> bool {
+        let time = self.log_time().unwrap_or_default();
+        !self.is_hole() && mask.selects_at(OperationIndex(self.position.index), self.subject(), time)
+    }
+
+    /// The rules and cutoffs, if this is an `$expire` operation.
+    pub(crate) fn expiry_record(&self) -> Option<ExpiryRecord> {
+        if !self.attributes.as_ref()?.envelope.has_subject(EXPIRE_SUBJECT) {
+            return None;
+        }
+        ExpiryRecord::decode(OperationIndex(self.position.index), &self.data)
+    }
+
+    /// Whether it stands for expired operations.
+    pub fn is_hole(&self) -> bool {
+        self.expired_operations > 0
+    }
+
+    /// The first index that it covers. Only for a hole can that be below its own index.
+    pub fn first_index(&self) -> u64 {
+        let earlier = self.expired_operations.saturating_sub(1);
+        self.position.index.saturating_sub(earlier)
+    }
+
+    /// Shortens a hole so that it begins after `previous`, which is below its index.
+    pub(crate) fn trim_hole_through(&mut self, previous: u64) {
+        let later = self.position.index.saturating_sub(previous);
+        self.expired_operations = self.expired_operations.min(later);
+    }
+
+    /// Whether a segment may end with it. Holes may hide the ends of any number of consecutive submissions.
+    pub(crate) fn may_end_segment(&self) -> bool {
+        self.ends_submission() || self.is_hole()
+    }
+
+    /// Whether its hashes cannot be computed from its content.
+    pub(crate) fn has_stored_hashes(&self) -> bool {
+        self.is_erased || self.is_hole()
     }
 
     /// Turns it into a tombstone.
@@ -149,9 +196,9 @@ impl ArchivedOperation {
         self.data.len() + self.attributes.as_ref().map_or(0, OperationAttributes::weight)
     }
 
-    /// The position that it must have if it follows `before`. That of a tombstone cannot be checked.
+    /// The position that it must have if it follows `before`. That of a tombstone or a hole cannot be checked.
     pub fn position_after(&self, before: ArchivePosition) -> ArchivePosition {
-        if self.is_erased {
+        if self.has_stored_hashes() {
             return self.position;
         }
         let mut position = next_position(before, self.term, &self.data);
@@ -171,6 +218,7 @@ impl From<ArchivedOperation> for raftlog_replicate_log::LogOperation {
             data: operation.data,
             attributes: operation.attributes,
             is_erased: operation.is_erased,
+            expired_operations: operation.expired_operations,
         }
     }
 }
@@ -194,6 +242,7 @@ impl From<ArchivedOperation> for LoggedOperation {
             attributes_hash: attributes.hash,
             resume_token: String::new(),
             erased: operation.is_erased,
+            expired_operations: operation.expired_operations,
         }
     }
 }
@@ -204,7 +253,10 @@ impl From<ArchivedOperation> for LoggedOperation {
 /// If only some of them have attributes, or the last does not end its submission.
 pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOperation]) -> Option<Vec<u8>> {
     let last = operations.last()?;
-    assert!(last.ends_submission(), "a segment ends with a submission");
+    assert!(
+        last.may_end_segment(),
+        "a segment ends with a submission or a hole"
+    );
     let head_bytes = ArchiveObjectFormat::of(last.position).head_bytes();
     let bytes: usize = operations
         .iter()
@@ -234,6 +286,7 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOpera
     let (start, body) = object.split_at_mut(head_bytes);
     let head = ArchiveObjectHeader {
         log_times: log_times(operations),
+        has_expiry_record: operations.iter().any(|it| it.expiry_record().is_some()),
         encoding: if operations.iter().any(ArchivedOperation::has_many_headers) {
             SegmentEncoding::ManyHeaders
         } else {
@@ -259,15 +312,25 @@ pub fn encode_compressed(
     before: ArchivePosition,
     operations: &[ArchivedOperation],
 ) -> Option<Vec<u8>> {
+    encode_with_cutoffs(cluster, before, operations, &ExpiryCutoffs::new())
+}
+
+/// Like [`encode_compressed`], for operations that may have holes. `None` unless the cutoffs cover these.
+pub fn encode_with_cutoffs(
+    cluster: u64,
+    before: ArchivePosition,
+    operations: &[ArchivedOperation],
+    cutoffs: &ExpiryCutoffs,
+) -> Option<Vec<u8>> {
     let uncompressed = encode(cluster, before, operations)?;
     let head = ArchiveObjectHeader::decode(&uncompressed).ok()?;
-    if operations.iter().any(|operation| operation.is_erased) {
-        return compressed::encode(&head, operations);
+    if operations.iter().any(ArchivedOperation::has_stored_hashes) {
+        return compressed::encode(&head, operations, cutoffs);
     }
     if head.format == ArchiveObjectFormat::Plain {
         return Some(uncompressed);
     }
-    let compressed = compressed::encode(&head, operations);
+    let compressed = compressed::encode(&head, operations, cutoffs);
     let shorter = compressed.filter(|object| object.len() < uncompressed.len());
     Some(shorter.unwrap_or(uncompressed))
 }
@@ -297,6 +360,7 @@ impl ArchiveSegment {
             head: *head,
             operations,
             blocks: Vec::new(),
+            cutoffs: ExpiryCutoffs::new(),
         };
         let segment = match (head.kind, head.encoding) {
             (ArchiveObjectKind::Gap, _) => return Ok(uncompressed(Vec::new())),
@@ -332,9 +396,14 @@ fn check(head: &ArchiveObjectHeader, operations: &[ArchivedOperation]) -> Result
             head.after.hashes()
         )));
     }
-    if !operations.last().is_some_and(ArchivedOperation::ends_submission) {
+    if !operations.last().is_some_and(ArchivedOperation::may_end_segment) {
         return Err(ObjectDecodeError::Corrupt(
             "it ends inside a submission".to_owned(),
+        ));
+    }
+    if head.has_holes != operations.iter().any(ArchivedOperation::is_hole) {
+        return Err(ObjectDecodeError::Corrupt(
+            "its head is wrong about its holes".to_owned(),
         ));
     }
     if log_times(operations) != head.log_times {
@@ -389,6 +458,7 @@ fn get_operation(
         data: get_bytes(from)?,
         attributes,
         is_erased: false,
+        expired_operations: 0,
     })
 }
 
@@ -410,13 +480,18 @@ fn unzigzag(number: u64) -> i64 {
     (number >> 1).cast_signed() ^ -((number & 1).cast_signed())
 }
 
-/// Whether this object of the log has that position.
+/// Whether this object of the log has that position. Inside a hole, hashes cannot be compared.
 pub(crate) fn has_position(
     head: &ArchiveObjectHeader,
     operations: &[ArchivedOperation],
     position: ArchivePosition,
 ) -> bool {
-    position_at(head, operations, position.index).is_some_and(|known| known.agrees_with(position))
+    let is_inside =
+        |hole: &ArchivedOperation| (hole.first_index()..hole.position.index).contains(&position.index);
+    match position_at(head, operations, position.index) {
+        Some(known) => known.agrees_with(position),
+        None => operations.iter().any(is_inside),
+    }
 }
 
 /// The position after an operation, if this object of the log knows it.
@@ -451,6 +526,7 @@ pub(crate) mod tests {
                     data,
                     attributes: None,
                     is_erased: false,
+                    expired_operations: 0,
                 }
             })
             .collect()

@@ -6,6 +6,7 @@ mod consumers;
 mod corruption;
 mod delivery;
 mod erasure;
+mod expiry;
 mod faults;
 mod gaps;
 mod histories;
@@ -31,6 +32,7 @@ use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::{
     FileSystemDiskBackend, Wal, WalOptions, WalReplayItem, identity::DataDirectoryIdentity,
 };
@@ -77,6 +79,8 @@ struct MockArchiveSource {
     progress: Option<ExecutorProgressRecord>,
     /// The feature level that nodes report, and that the cluster has had from its first operation on.
     level: Option<FeatureLevel>,
+    /// The cutoffs that the holes in the log obey.
+    cutoffs: ExpiryCutoffs,
 }
 
 impl MockArchiveSource {
@@ -94,6 +98,7 @@ impl MockArchiveSource {
             table: None,
             progress: None,
             level: None,
+            cutoffs: ExpiryCutoffs::new(),
         }
     }
 
@@ -168,7 +173,10 @@ impl ArchiveSource for MockArchiveSource {
             let logged = batch
                 .iter()
                 .map(|&operation| LoggedOperation::from(operation.clone()));
-            Ok(ArchiveSourceReadEvent::Operations(logged.collect()))
+            Ok(ArchiveSourceReadEvent::Operations(
+                logged.collect(),
+                self.cutoffs.clone(),
+            ))
         });
         let end = if self.is_lost {
             Some(Err(ArchiveError::temporary("no replicator answers")))

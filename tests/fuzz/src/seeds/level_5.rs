@@ -21,6 +21,7 @@ const MINUTE_MILLISECONDS: u64 = 60_000;
 pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     vec![
         ("archive", "compressed-segment", compressed_segment()),
+        ("archive", "segment-with-hole", segment_with_hole()),
         ("consumers", "handed-over", handed_over()),
         ("consumers", "inherited", inherited()),
         ("history", "short", history::seed(b"paid")),
@@ -36,6 +37,20 @@ fn compressed_segment() -> Vec<u8> {
     make_tombstone(&mut first.data, first.attributes.as_mut());
     first.is_erased = true;
     segment::encode_compressed(CLUSTER, ArchivePosition::at(0), &operations).expect("there are operations")
+}
+
+/// The first two operations have expired.
+fn segment_with_hole() -> Vec<u8> {
+    let has_attributes = true;
+    let mut operations = archived(has_attributes).split_off(1);
+    let mut hole = raftlog_replicate_log::LogOperation::from(operations[0].clone());
+    hole.expire();
+    let cutoffs = [("jobs/", hole.index)].into_iter().collect();
+    operations[0].data = hole.data;
+    operations[0].attributes = hole.attributes;
+    operations[0].expired_operations = 2;
+    segment::encode_with_cutoffs(CLUSTER, ArchivePosition::at(0), &operations, &cutoffs)
+        .expect("the cutoffs cover the hole")
 }
 
 fn begin(epoch: u64) -> [FuzzInputChunk; 2] {

@@ -135,6 +135,9 @@ pub(super) struct ArchiveRestoreArgs {
     /// Bring back the data that the erasure with this index has erased, until --erase-after has passed; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) ignore_erasure: Vec<u64>,
+    /// Bring back the operations that --expire has removed, as far as the archive has them
+    #[arg(long)]
+    pub(super) ignore_expiry: bool,
     /// Change nothing, and only describe the result
     #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,

@@ -6,7 +6,10 @@ use crate::terminal::text::count;
 
 /// Whether tombstones enter the node's log, which then has other hashes than the archived cluster.
 pub(super) fn changes_hashes(restore: &ArchiveRestore<'_>, has_replicator: bool) -> bool {
-    !has_replicator && (restore.undone.is_some() || restore.enforced_erasures().next().is_some())
+    !has_replicator
+        && (restore.undone.is_some()
+            || restore.ignores_expiry()
+            || restore.enforced_erasures().next().is_some())
 }
 
 /// Lines for the plan.
@@ -43,10 +46,13 @@ pub(super) fn plan(restore: &ArchiveRestore<'_>, has_replicator: bool) -> String
         );
     }
     if changes_hashes(restore, has_replicator) {
-        lines.push("Without --replicator-data-dir, erased operations get new hashes, so later resume tokens are refused, and consumers may get \
+        lines.push("Without --replicator-data-dir, erased operations and ignored $expire operations get new hashes, so later resume tokens are refused, and consumers may get \
              them with the data 'erased'.\n".to_owned());
     }
-    if changes_hashes(restore, has_replicator) || restore.has_other_tombstones() {
+    if changes_hashes(restore, has_replicator)
+        || restore.has_other_tombstones()
+        || restore.has_source_used_expiry()
+    {
         lines.push("Start no replicator with its old directory.\n".to_owned());
     }
     lines.concat()

@@ -23,6 +23,8 @@ struct ArchiveListRow {
     snapshots: Vec<u64>,
     received_from: String,
     received_to: String,
+    /// Some operations up to this index had expired before they were archived.
+    holes_through: Option<u64>,
     parent_cluster: Option<String>,
     /// The last operation that the cluster has in common with its parent.
     parent_index: Option<u64>,
@@ -45,6 +47,7 @@ pub(super) async fn run(common: &CommandContext, store: &ArchiveStore) -> Result
             snapshots: chain.snapshots,
             received_from: utc(chain.received_from),
             received_to: utc(chain.received_to),
+            holes_through: chain.holes_through,
             parent_cluster: parent.as_ref().map(|parent| parent.cluster.clone()),
             parent_index: parent.as_ref().map(|parent| parent.index),
         }));
@@ -72,7 +75,9 @@ fn rows(store: &ArchiveStore, views: &[ArchiveListRow], has_problems: bool) -> S
         let parent = view.parent_cluster.as_ref().zip(view.parent_index);
         vec![
             view.cluster.clone(),
-            if view.first <= view.last {
+            if let Some(end) = view.holes_through {
+                format!("{} to {}, with holes up to {end}", view.first, view.last)
+            } else if view.first <= view.last {
                 format!("{} to {}", view.first, view.last)
             } else {
                 "-".to_owned()

@@ -3,6 +3,7 @@
 mod args;
 mod delivery;
 mod erasures;
+mod expiry;
 mod first_start;
 mod keep;
 mod list;

@@ -27,6 +27,8 @@ struct ArchiverState {
     bytes: Option<u64>,
     /// The last operation of the latest gap since the start.
     gap_index: Option<u64>,
+    /// The number of operations that were stored as holes since the start.
+    expired_operations: u64,
     /// Why the snapshot that is due is not archived, in one line.
     snapshot_problem: Option<String>,
     /// Why the table of consumers or the executor's progress is not archived, in one line.
@@ -69,6 +71,8 @@ raftlog_metrics::declare! {
         repaired: Counter = "raftlog_archive_repaired_operations",
         /// Operations that replicators dropped before they were archived
         missed: Counter = "raftlog_archive_missed_operations",
+        /// Operations that had expired before they were archived, and that this process has stored as holes
+        expired: Gauge<u64, AtomicU64> = "raftlog_archive_expired_operations",
         /// Failed attempts to archive a snapshot
         failed_snapshots: Counter = "raftlog_archive_snapshot_failures",
         /// 1 while the table of consumers cannot be archived
@@ -114,6 +118,10 @@ impl ArchiverMonitor {
                     .missed
                     .inc_by(last.saturating_sub(*first).saturating_add(1));
                 self.archived(&mut state, *last);
+            }
+            ArchiverEvent::Expired { operations, .. } => {
+                state.expired_operations = state.expired_operations.saturating_add(*operations);
+                self.metrics.expired.set(state.expired_operations);
             }
             // `archive verify` and `erase status` find these in the archive. A failed trial is a problem only once there is an erasure.
             ArchiverEvent::WithoutAttributes(..)

@@ -28,6 +28,7 @@ impl ArchiveReadArgs {
     fn select(&self, operations: Vec<ArchivedOperation>) -> impl Iterator<Item = LoggedOperation> {
         operations
             .into_iter()
+            .filter(|operation| !operation.is_hole())
             .map(LoggedOperation::from)
             .filter(move |operation| {
                 let subject = &operation.subject;
@@ -71,9 +72,15 @@ pub(super) async fn run(
         .first
         .unwrap_or(oldest.map_or(end.saturating_add(1), |listed| listed.first));
     let last = arguments.last.unwrap_or(end).min(end);
+    let searches_tail = match arguments.tail {
+        Some(count) if !arguments.has_filter() => {
+            has_holes(store, &contents, first_of_tail(&contents, count, last)..=last).await?
+        }
+        tail => tail.is_some(),
+    };
     let first = match arguments.tail {
         // The last matches may be anywhere after the last gap.
-        Some(_) if arguments.has_filter() => first_of_tail(&contents, u64::MAX, last).max(first),
+        Some(_) if searches_tail => first_of_tail(&contents, u64::MAX, last).max(first),
         Some(count) => first_of_tail(&contents, count, last).max(first),
         None => first,
     };
@@ -86,9 +93,10 @@ pub(super) async fn run(
     if arguments.has_filter() && arguments.first.is_none() && first > 1 {
         eprintln!("raftctl: searching from index {first}, as the archive lacks operations before it");
     }
+    let mut holes = HoleSpan::default();
     let range = match arguments.tail {
-        Some(count) if arguments.has_filter() => {
-            last_matches(store, &contents, arguments, first..=last, count).await?
+        Some(count) if searches_tail => {
+            last_matches(store, &contents, arguments, first..=last, count, &mut holes).await?
         }
         _ => Some(first..=last),
     };
@@ -101,6 +109,7 @@ pub(super) async fn run(
     let mut records = RecordPrinter::new(common.output);
     let mut has_match = false;
     let mut print = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| {
+        holes.extend(&operations);
         for operation in arguments.select(operations) {
             has_match = true;
             logged_operation::print_with(columns, &operation, None, &mut output, &mut records)?;
@@ -110,10 +119,44 @@ pub(super) async fn run(
     if let Some(range) = range {
         operations::read(store, &contents, range, None, &mut print).await?;
     }
+    if let HoleSpan(Some((first, last))) = holes {
+        eprintln!(
+            "raftctl: the archive lacks operations between {first} and {last}, which had expired before they were archived"
+        );
+    }
     if !has_match {
         wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
     }
     Ok(())
+}
+
+/// The first and the last index of the holes that a read has met.
+#[derive(Default)]
+struct HoleSpan(Option<(u64, u64)>);
+
+impl HoleSpan {
+    fn extend(&mut self, operations: &[ArchivedOperation]) {
+        for hole in operations.iter().filter(|it| it.is_hole()) {
+            let (_, last) = self.0.get_or_insert((hole.first_index(), 0));
+            *last = hole.position.index.max(*last);
+        }
+    }
+}
+
+/// Whether a segment with any of these operations has holes. The read itself reports an object that is corrupt.
+async fn has_holes(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    range: RangeInclusive<u64>,
+) -> Result<bool, CliError> {
+    for &listed in contents.covering(&range) {
+        match store.read_head(contents.cluster, listed).await {
+            Ok(head) if head.has_holes => return Ok(true),
+            Err(error) if error.is_temporary() => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(false)
 }
 
 /// The part of `range` that has its last `count` matches; `None` if nothing matches.
@@ -123,9 +166,11 @@ async fn last_matches(
     arguments: &ArchiveReadArgs,
     range: RangeInclusive<u64>,
     count: u64,
+    holes: &mut HoleSpan,
 ) -> Result<Option<RangeInclusive<u64>>, CliError> {
     let mut indexes = VecDeque::<u64>::new();
     let mut note = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| -> Result<(), CliError> {
+        holes.extend(&operations);
         for operation in arguments.select(operations) {
             if indexes.len() as u64 == count {
                 indexes.pop_front();

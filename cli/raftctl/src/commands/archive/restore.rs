@@ -5,7 +5,7 @@ use std::path::{self, Path};
 use raftlog_archive::{
     ArchiveStore,
     restore::{
-        ArchiveRestore, RestoreErasureSelection, RestoreTarget, RestoredNodeIdentity,
+        ArchiveRestore, RestoreErasureSelection, RestoreTarget, RestoredExpiry, RestoredNodeIdentity,
         RestoredRangeWithoutMetadata, UndoneErasureCounts,
     },
 };
@@ -19,7 +19,7 @@ use super::{
     args::ArchiveRestoreArgs,
     cluster,
     delivery::{self, UndeliveredOperations},
-    erasures, first_start, print_warning, rewind, utc, warn,
+    erasures, expiry, first_start, print_warning, rewind, utc, warn,
 };
 use crate::{
     commands::new_directory::{RestoreDestination, RestoredDirectoryView},
@@ -55,6 +55,7 @@ struct RestorePlanView {
     erased: Option<u64>,
     /// The operations of the erasures in `--ignore-erasure`.
     undone: Option<UndoneErasureCounts>,
+    expiry: Option<RestoredExpiry>,
     /// The directory that would get the history; `None` if the node's would.
     replicator_data_dir: Option<String>,
     warnings: Vec<String>,
@@ -67,6 +68,7 @@ struct ArchiveRestoreView {
     erased: Option<u64>,
     /// The operations of the erasures in `--ignore-erasure`.
     undone: Option<UndoneErasureCounts>,
+    expiry: Option<RestoredExpiry>,
     /// The directory that has the history; `None` if the node's has.
     replicator_data_dir: Option<String>,
 }
@@ -108,22 +110,7 @@ pub(super) async fn run(
     let target = arguments.at.unwrap_or(RestoreTarget::Last);
     let mut restore = ArchiveRestore::prepare(store, cluster, target).await?;
     rewind::check(store, &restore, target).await?;
-    if arguments.without_history {
-        restore.omit_history();
-    }
-    if !arguments.ignore_erasure.is_empty() {
-        restore
-            .ignore_erasures(arguments.ignore_erasure.iter().copied().collect())
-            .await?;
-    }
-    restore.check_erasures()?;
-    let erasure = RestoreErasureSelection {
-        subjects: arguments.erase_subject.iter().cloned().collect(),
-        indexes: arguments.erase_index.iter().copied().collect(),
-    };
-    if erasure != RestoreErasureSelection::default() {
-        restore.erase(erasure).await?;
-    }
+    apply_flags(arguments, &mut restore).await?;
     let erased = restore.erased.as_ref().map(|erased| erased.operations);
     let id = MemberId::random(&mut rand::rng());
     let node = directory.member(id, restore.members(), "the archive")?;
@@ -156,6 +143,7 @@ pub(super) async fn run(
             undelivered: delivery::undelivered(&restore),
             erased,
             undone: restore.undone,
+            expiry: restore.expiry.clone(),
             replicator_data_dir,
             warnings,
         };
@@ -196,6 +184,7 @@ pub(super) async fn run(
             undelivered: delivery::undelivered(&restore),
             erased,
             undone: restore.undone,
+            expiry: restore.expiry.clone(),
             replicator_data_dir,
         },
     };
@@ -207,6 +196,35 @@ pub(super) async fn run(
         )
     });
     view.print(common.output, &address, &more.unwrap_or_default())
+}
+
+/// Applies the flags that decide which data the new cluster gets.
+async fn apply_flags(
+    arguments: &ArchiveRestoreArgs,
+    restore: &mut ArchiveRestore<'_>,
+) -> Result<(), CliError> {
+    if arguments.without_history {
+        restore.omit_history();
+    }
+    restore.plan_expiry(expiry::policy(arguments)).await?;
+    match replicator_directory(arguments, restore) {
+        Some(_) => restore.check_holes_after_move()?,
+        None => restore.check_holes_in_log()?,
+    }
+    if !arguments.ignore_erasure.is_empty() {
+        restore
+            .ignore_erasures(arguments.ignore_erasure.iter().copied().collect())
+            .await?;
+    }
+    restore.check_erasures()?;
+    let erasure = RestoreErasureSelection {
+        subjects: arguments.erase_subject.iter().cloned().collect(),
+        indexes: arguments.erase_index.iter().copied().collect(),
+    };
+    if erasure != RestoreErasureSelection::default() {
+        restore.erase(erasure).await?;
+    }
+    Ok(())
 }
 
 /// The directory of the replicator, if that gets the history.
@@ -275,8 +293,9 @@ fn log_time(restore: &ArchiveRestore<'_>) -> Option<String> {
 /// A line for each way in which the result differs from what was asked for, or from the archived cluster.
 fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
     let rounded = restore.rounded_from.map(|asked| {
+        let or_hole = if restore.has_source_used_expiry() { " or a hole" } else { "" };
         format!(
-            "operation {asked} is inside a submission, which is restored as a whole or not at all: the target is rounded down to operation {}",
+            "operation {asked} is inside a submission{or_hole}, which is restored as a whole or not at all: the target is rounded down to operation {}",
             restore.target.index
         )
     });
@@ -334,14 +353,21 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
     let unmatched = restore.erased.iter().flat_map(|erased| &erased.unmatched).map(|subject| {
         format!("no operation that can be restored has the subject {subject:?}, though earlier ones may have had it: check its spelling")
     });
-    [rounded, plain, history, undelivered, tables]
-        .into_iter()
-        .flatten()
-        .chain(behind)
-        .chain(rewound)
-        .chain(filters)
-        .chain(unmatched)
-        .collect()
+    [
+        rounded,
+        plain,
+        history,
+        undelivered,
+        tables,
+        expiry::warning(restore),
+    ]
+    .into_iter()
+    .flatten()
+    .chain(behind)
+    .chain(rewound)
+    .chain(filters)
+    .chain(unmatched)
+    .collect()
 }
 
 /// A line about the directory that gets the history, if there is a choice or the user has made one.
@@ -441,7 +467,9 @@ fn plan(
             text::count(erased.operations, "operation")
         )
     });
-    let erasure = erasure.unwrap_or_default() + &erasures::plan(restore, replicator.is_some());
+    let erasure = erasure.unwrap_or_default()
+        + &expiry::plan(arguments, restore)
+        + &erasures::plan(restore, replicator.is_some());
     let history = history_plan(arguments, restore);
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\

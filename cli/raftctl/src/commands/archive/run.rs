@@ -139,6 +139,7 @@ fn priority(event: &ArchiverEvent) -> JournalPriority {
         }
         ArchiverEvent::Missed(..)
         | ArchiverEvent::WithoutAttributes(..)
+        | ArchiverEvent::Expired { .. }
         | ArchiverEvent::NoSnapshot(_)
         | ArchiverEvent::ConsumersProblem(_)
         | ArchiverEvent::NotDeleted(_)
@@ -199,6 +200,19 @@ fn describe(
             format!(
                 "operations {first} to {last} stay without subject, headers, time and submitter: an archiver of an earlier version wrote \
                  them, and the replicators have dropped them"
+            ),
+        ),
+        ArchiverEvent::Expired {
+            operations,
+            first,
+            last,
+        } => (
+            "expired",
+            Some(last),
+            format!(
+                "{} between {first} and {last} had expired before they were archived, and are stored as holes: keep the archiver \
+                 running, or raise the age in --expire",
+                count(operations, "operation")
             ),
         ),
         ArchiverEvent::Snapshot(position) => (

@@ -49,6 +49,12 @@ pub(super) async fn run(common: &CommandContext, store: &ArchiveStore) -> Result
                     count(verified.without_attributes, "operation")
                 ))?;
             }
+            if verified.expired_operations > 0 {
+                output.line(&format!(
+                    "warning: the archive has only holes for {}, which had expired before they were archived",
+                    count(verified.expired_operations, "operation")
+                ))?;
+            }
             for problem in &verified.problems {
                 output.line(problem)?;
             }

@@ -1,0 +1,59 @@
+//! Describes what the expiry of the archived cluster means for a restore.
+
+use raftlog_archive::restore::{ArchiveRestore, RestoreExpiryPolicy};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
+
+use super::args::ArchiveRestoreArgs;
+use crate::terminal::text::count;
+
+pub(super) fn policy(arguments: &ArchiveRestoreArgs) -> RestoreExpiryPolicy {
+    if arguments.ignore_expiry {
+        RestoreExpiryPolicy::Ignore
+    } else {
+        RestoreExpiryPolicy::Apply
+    }
+}
+
+/// The warning about holes.
+pub(super) fn warning(restore: &ArchiveRestore<'_>) -> Option<String> {
+    let expiry = restore.expiry.as_ref().filter(|it| it.holes_through > 0)?;
+    Some(format!(
+        "{} up to index {} had expired before they were archived, so consumers pass over them, and earlier operations of expiring \
+         prefixes stay expired even with --ignore-expiry: 'raftctl archive read --from URL' prints those that the archive has",
+        count(expiry.unarchived_operations, "operation"),
+        expiry.holes_through
+    ))
+}
+
+/// Lines for the plan.
+pub(super) fn plan(arguments: &ArchiveRestoreArgs, restore: &ArchiveRestore<'_>) -> String {
+    let mut lines = Vec::new();
+    let expiry = restore.expiry.clone().unwrap_or_default();
+    if let Some(ignored) = expiry.ignored_cutoffs.filter(|it| !it.is_empty()) {
+        lines.push(format!(
+            "Expiry is ignored: {}. The volumes need room for these operations. Correct --expire before you start a node, or they \
+             expire again after --expire-grace.\n",
+            describe(&ignored)
+        ));
+    }
+    if !expiry.cutoffs.is_empty() {
+        lines.push(format!(
+            "Still expired: {}. The archive of the new cluster will lack these operations, so keep this one.\n",
+            describe(&expiry.cutoffs)
+        ));
+        if arguments.replicator_data_dir.is_none() {
+            lines.push(
+                "Without --replicator-data-dir, the volume needs room for the expired operations too.\n"
+                    .to_owned(),
+            );
+        }
+    }
+    lines.concat()
+}
+
+fn describe(cutoffs: &ExpiryCutoffs) -> String {
+    let parts = cutoffs
+        .iter()
+        .map(|(prefix, cutoff)| format!("{prefix:?} up to operation {cutoff}"));
+    parts.collect::<Vec<_>>().join(", ")
+}
