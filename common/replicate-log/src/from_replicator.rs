@@ -263,9 +263,9 @@ impl FromReplicator {
                     Self::Checkpoint(ConsumerStateDeltaCheckpoint::decode(checkpoint)?)
                 }
                 Message::Outputs(outputs) => Self::Outputs(StateMachineOutputBatch::decode(outputs)?),
-                Message::History(_) => {
+                Message::History(_) | Message::ArchiverCall(_) => {
                     return Err(MalformedReplicationMessage(
-                        "a request for history is not for the node's core",
+                        "the message is for the node's runtime, and not for its core",
                     ));
                 }
                 Message::ReadIndex(request) => Self::ReadIndex { id: request.id },

@@ -4,12 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
 
 use super::{ErasureSelection, RESERVED_PREFIX};
 use crate::LogOperation;
 
 /// For each subject or prefix, the ranges in which it is erased.
-type ErasedRanges = BTreeMap<String, Vec<RangeInclusive<OperationIndex>>>;
+type ErasedRanges = BTreeMap<String, Vec<ErasedRange>>;
+
+/// The limits of one erasure.
+#[derive(Debug, Clone)]
+struct ErasedRange {
+    indexes: RangeInclusive<OperationIndex>,
+    before: UnixMicros,
+}
 
 /// The union of several erasures: selects every operation that any of them selects.
 #[derive(Debug, Clone, Default)]
@@ -17,7 +25,8 @@ pub struct ErasureMask {
     subjects: ErasedRanges,
     prefixes: ErasedRanges,
     prefix_lengths: BTreeSet<usize>,
-    indexes: BTreeSet<OperationIndex>,
+    /// Each is erased if its operation is from before that time.
+    indexes: BTreeMap<OperationIndex, UnixMicros>,
     /// No later operation is selected.
     through: OperationIndex,
 }
@@ -25,7 +34,10 @@ pub struct ErasureMask {
 impl ErasureMask {
     /// Adds an erasure.
     pub fn add(&mut self, erasure: &ErasureSelection) {
-        let range = erasure.range();
+        let range = ErasedRange {
+            indexes: erasure.range(),
+            before: UnixMicros(erasure.before.unwrap_or(u64::MAX)),
+        };
         for subject in &erasure.subjects {
             self.subjects
                 .entry(subject.clone())
@@ -40,8 +52,11 @@ impl ErasureMask {
             self.prefix_lengths.insert(prefix.len());
         }
         let indexes = erasure.indexes.iter().copied().map(OperationIndex);
-        self.indexes.extend(indexes.filter(|index| range.contains(index)));
-        self.through = self.through.max(*range.end());
+        for index in indexes.filter(|index| range.indexes.contains(index)) {
+            let before = self.indexes.entry(index).or_default();
+            *before = range.before.max(*before);
+        }
+        self.through = self.through.max(*range.indexes.end());
     }
 
     /// No later operation is selected.
@@ -51,6 +66,13 @@ impl ErasureMask {
 
     /// See [`ErasureSelection::selects`].
     pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
+        self.selects_at(index, subject, UnixMicros(0))
+    }
+
+    /// Whether it selects this operation, which has that time.
+    pub fn selects_at(&self, index: OperationIndex, subject: &str, time: UnixMicros) -> bool {
+        // An operation may have the highest time, and an erasure without a time still selects it.
+        let time = time.min(UnixMicros(u64::MAX - 1));
         let beginnings = self
             .prefix_lengths
             .iter()
@@ -58,7 +80,8 @@ impl ErasureMask {
         let of_prefixes = beginnings.filter_map(|prefix| self.prefixes.get(prefix));
         let mut ranges = of_prefixes.chain(self.subjects.get(subject)).flatten();
         !subject.starts_with(RESERVED_PREFIX)
-            && (self.indexes.contains(&index) || ranges.any(|range| range.contains(&index)))
+            && (self.indexes.get(&index).is_some_and(|before| time < *before)
+                || ranges.any(|range| range.indexes.contains(&index) && time < range.before))
     }
 
     /// Turns the selected ones of these ascending operations into tombstones. Returns whether any has changed.
@@ -67,7 +90,8 @@ impl ErasureMask {
         let mut has_changed = false;
         for operation in operations.iter_mut().take_while(|it| it.index <= self.through) {
             let has_data = !operation.is_erased && !operation.is_hole();
-            if has_data && self.selects(operation.index, operation.subject()) {
+            let time = operation.attributes.as_ref().map_or(UnixMicros(0), |it| it.time);
+            if has_data && self.selects_at(operation.index, operation.subject(), time) {
                 operation.erase();
                 has_changed = true;
             }

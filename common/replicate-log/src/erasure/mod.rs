@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::LogOperation;
+use crate::expiry::ExpiryCutoffs;
 pub use mask::ErasureMask;
 
 /// The subject of an erasure.
@@ -43,6 +44,10 @@ pub struct ErasureSelection {
     pub from: u64,
     /// The last index of the range, which is before the erasure itself.
     pub through: u64,
+    /// From feature level 6 on: only operations from before this Unix time in microseconds. It matters if the range ends with a hole, in
+    /// which the time has no index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<u64>,
 }
 
 /// Why a selection is rejected. The texts do not quote it.
@@ -96,6 +101,7 @@ impl ErasureSelection {
             indexes: request.indexes.iter().copied().collect(),
             from: 1,
             through,
+            before: None,
         })
     }
 
@@ -137,7 +143,14 @@ impl ErasureSelection {
         self.subjects.contains(subject) || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
     }
 
-    /// Whether it selects this operation.
+    /// Whether its subjects or prefixes overlap a prefix that has ever expired.
+    pub fn overlaps_expired(&self, cutoffs: &ExpiryCutoffs) -> bool {
+        let of_subjects = self.subjects.iter().map(|it| cutoffs.of_subject(it));
+        let of_prefixes = self.prefixes.iter().map(|it| cutoffs.highest_overlapping(it));
+        of_subjects.chain(of_prefixes).any(|cutoff| cutoff.0 > 0)
+    }
+
+    /// Whether it selects this operation, provided that the operation is old enough.
     pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
         self.range().contains(&index)
             && !subject.starts_with(RESERVED_PREFIX)

@@ -116,7 +116,10 @@ async fn visit_part(
     if part.range().is_empty() {
         return Ok(());
     }
-    let selection = Selection::new().from_index(part.from).to_index(part.through);
+    let selection = Selection::new()
+        .from_index(part.from)
+        .to_index(part.through)
+        .skip_expired(true);
     let selection = part.subjects.iter().fold(selection, Selection::subject);
     let selection = part.prefixes.iter().fold(selection, Selection::prefix);
     let exclusion = progress_bar("counting {exclusion:40} index {pos} of {len}", part.through);

@@ -35,6 +35,9 @@ use status::{DataCopyErasureState, ErasureStatusView};
 /// Time limit for each call, unless `--timeout` is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+const EXPIRED_NOTICE: &str =
+    "It may also match expired operations, which are not counted. The erasure removes them from the archive.";
+
 #[derive(Clone, Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct EraseArgs {
@@ -116,6 +119,8 @@ struct EraseReport {
     through: u64,
     /// The number of selected operations that are old enough only by their original time, if that could be checked.
     old_imports: Option<u64>,
+    /// The selection may include expired operations. They are not counted, and are erased in archives.
+    covers_expired: bool,
     /// Absent if the operations could not be read.
     #[serde(flatten)]
     matches: Option<ErasureMatches>,
@@ -170,6 +175,7 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
         index: None,
         through: erasure.through,
         old_imports: plan.old_imports,
+        covers_expired: range.covers_expired,
         matches,
         status: None,
     };
@@ -177,7 +183,12 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
         common.output,
         &matches::describe(outcome.matches.as_ref(), &erasure),
     );
-    if erasure.from == 0 {
+    if range.covers_expired && erasure.from > 0 {
+        print_notice(common.output, EXPIRED_NOTICE);
+    }
+    if erasure.from == 0
+        || range.covers_expired && outcome.matches.as_ref().is_some_and(|it| it.last_index == 0)
+    {
         wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
     }
     // Tombstones are erased again, because after a recovery or a restore, other copies may have their data.

@@ -76,7 +76,12 @@ impl ErasableImportedOperations {
             found.has_timed_out = counted.ok().transpose()?.is_none();
             return Ok(found);
         }
-        if counting.await? > later.from {
+        if whole.covers_expired {
+            print_warning(
+                "the original-time of expired operations is not checked, so the archive may keep old imports: find them with 'raftctl archive read --from URL', and erase them by index",
+            );
+        }
+        if counting.await? > later.from || whole.covers_expired {
             // The archive may have operations that the members lack, and that have to stay.
             first_kept = 0;
         }

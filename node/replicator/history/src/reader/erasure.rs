@@ -77,9 +77,46 @@ impl OperationReader {
         OperationIndex::MAX
     }
 
-    /// Narrows the range of a new erasure, whose operations are committed. It then begins with the first match, and ends before the time
-    /// `before`. Such an erasure is usually repeated, so it also leaves out what an earlier one with the same selection has covered.
+    /// Narrows the range of a new erasure, whose operations are committed. Returns whether it may select expired operations. Only archives
+    /// know where these are, so the range then begins with index 1, and includes the whole hole into which `before` falls.
     pub async fn narrow(
+        self: &Arc<Self>,
+        erasure: &mut ErasureSelection,
+        before: Option<UnixMicros>,
+    ) -> Result<bool, LogReadError> {
+        let requested = erasure.through;
+        self.narrow_to_kept(erasure, before).await?;
+        // This check comes second, because operations may expire during the search.
+        if !self.may_select_expired(erasure).await? {
+            return Ok(false);
+        }
+        erasure.from = 1;
+        if erasure.through < requested
+            && let Some(next) = self.log.look_up(OperationIndex(erasure.through + 1)).await?
+            && next.is_hole()
+        {
+            erasure.through = next.index.0.min(requested);
+        }
+        Ok(true)
+    }
+
+    async fn may_select_expired(&self, erasure: &ErasureSelection) -> Result<bool, LogReadError> {
+        let cutoffs = Arc::clone(&self.log.cutoffs().borrow());
+        if erasure.overlaps_expired(&cutoffs) {
+            return Ok(true);
+        }
+        let dropped = self.log.dropped().borrow().index.0;
+        for &index in erasure.indexes.range(..=cutoffs.highest().0) {
+            if index > dropped && self.look_up_kept(OperationIndex(index)).await?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lets the range begin with the first match that is kept, and end before the time `before`. Such an erasure is usually repeated, so it
+    /// also leaves out what an earlier one with the same selection has covered.
+    async fn narrow_to_kept(
         self: &Arc<Self>,
         erasure: &mut ErasureSelection,
         before: Option<UnixMicros>,
@@ -129,7 +166,7 @@ impl OperationReader {
                 ReadMemoryBudgetClass::CatchUp,
             )
             .await?;
-        let mut through = 0;
+        let mut furthest = (0, None);
         let mut has_ignored = false;
         let mut visitor = CallbackCursorSink(|operation: LogOperation| {
             let earlier = ErasureSelection::of(&operation);
@@ -139,13 +176,24 @@ impl OperationReader {
                 && earlier.prefixes == erasure.prefixes
                 && earlier.indexes == erasure.indexes
             {
-                through = through.max(earlier.through);
+                furthest = furthest.max((earlier.through, earlier.before));
             }
         });
         let mut cursor = self.read(first, filter).until(last, None);
         while !cursor.is_done() {
             cursor.collect(&mut visitor).await?;
         }
-        Ok(if has_ignored { 0 } else { through })
+        match furthest {
+            _ if has_ignored => Ok(0),
+            (through, None) => Ok(through),
+            // Its range may have ended with a hole, whose later operations a restore has brought back.
+            (through, Some(before)) => match self
+                .first_since(UnixMicros(before), OperationIndex(through))
+                .await
+            {
+                Err(LogReadError::Dropped { .. }) => Ok(0),
+                first => Ok(first?.0 - 1),
+            },
+        }
     }
 }

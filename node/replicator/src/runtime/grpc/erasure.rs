@@ -25,7 +25,7 @@ pub(super) async fn range(
     let mut erasure =
         ErasureSelection::from_request(request).map_err(|why| wire::invalid(&why.to_string()))?;
     await_commit(request.through, shared).await?;
-    shared
+    let covers_expired = shared
         .reader
         .narrow(&mut erasure, request.before_micros.map(UnixMicros))
         .await?;
@@ -37,6 +37,7 @@ pub(super) async fn range(
             erasure.from
         },
         through: erasure.through,
+        covers_expired,
     })
 }
 

@@ -12,7 +12,7 @@ use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::LeaderInfo;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::FeatureLevelBlocker;
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::erasure::ErasureSelection;
@@ -191,6 +191,11 @@ impl ErasureService {
         let mut response = self.history.call_own_replicator(&request).await?;
         drop(slot);
         if !is_dry_run {
+            if response.covers_expired
+                || self.operations.core.published().feature_level >= Some(FeatureLevel::EXPIRY)
+            {
+                erasure.before = request.erasure.before_micros.filter(|time| *time < u64::MAX);
+            }
             erasure.through = response.through;
             erasure.from = match response.first_index {
                 0 => response.through + 1,

@@ -160,6 +160,7 @@ async fn archive_without_attributes(cluster: &TestCluster, archived: usize) {
             data: data.into(),
             attributes: None,
             is_erased: false,
+            expired_operations: 0,
         });
     }
     let file = cluster
