@@ -29,8 +29,8 @@ use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
 use crate::cases::{
-    commands, consumers, delivery, events, failover, history, import, outputs, speed, storage, subjects,
-    timeouts,
+    commands, consumers, delivery, events, failover, history, import, outputs, speed, storage, stuck,
+    subjects, timeouts,
 };
 
 /// Measure this build next to another build, etcd, NATS and PostgreSQL.
@@ -57,6 +57,8 @@ enum BenchCommand {
     Push(delivery::push::PushDeliveryBenchArgs),
     /// How fast workers of consumers are, and what consumers cost others
     Consumers(consumers::ConsumerBenchArgs),
+    /// What hundreds of thousands of parked or failing subjects cost healthy ones, writers, a failover and the memory
+    Stuck(stuck::StuckSubjectsBenchArgs),
     /// The memory of timeouts that wait for the delay of a consumer, and how late they arrive
     Timeouts(timeouts::TimeoutBenchArgs),
     /// How soon the outputs of a state machine are committed, and what they cost callers
@@ -83,6 +85,7 @@ fn main() -> ExitCode {
         BenchCommand::Delivery(flags) => until_interrupted(delivery::run(&flags)),
         BenchCommand::Push(flags) => until_interrupted(delivery::push::run(&flags)),
         BenchCommand::Consumers(flags) => until_interrupted(consumers::run(&flags)),
+        BenchCommand::Stuck(flags) => until_interrupted(stuck::run(&flags)),
         BenchCommand::Timeouts(flags) => until_interrupted(timeouts::run(&flags)),
         BenchCommand::Outputs(flags) => until_interrupted(outputs::run(&flags)),
         BenchCommand::Failover(flags) => until_interrupted(failover::run(&flags)),

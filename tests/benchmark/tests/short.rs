@@ -217,6 +217,18 @@ async fn workers_of_all_sdks_share_a_rate() {
 }
 
 #[test_support::test]
+async fn stuck_subjects_are_compared_with_a_fresh_backlog() {
+    let rows = [
+        "parked / fresh | ms from a kill of the leader to a healthy delivery",
+        "failing / fresh | commits/s",
+        "failing / fresh | s until all are done",
+        "many-parked / fresh | healthy operations/s",
+    ];
+    let sizes = "--stuck 200 --many 400 --operations 200 --duration 200ms --backoff-max 1s";
+    expect_rows(&format!("stuck {sizes}"), &rows).await;
+}
+
+#[test_support::test]
 async fn timeouts_are_compared_with_a_log_without_a_consumer() {
     let rows = [
         "2000 waiting / 2000 without a consumer | peak MiB of the leader's replicator",

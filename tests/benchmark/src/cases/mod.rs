@@ -10,5 +10,6 @@ pub(crate) mod import;
 pub(crate) mod outputs;
 pub(crate) mod speed;
 pub(crate) mod storage;
+pub(crate) mod stuck;
 pub(crate) mod subjects;
 pub(crate) mod timeouts;
