@@ -165,8 +165,9 @@ async fn no_new_cluster_continues_a_lease_a_wait_or_an_update() {
 }
 
 #[test_support::test]
-async fn a_delay_and_a_pause_survive_a_restore() {
-    let (mut cluster, consumer) = workers::start(json!({"delay": "1h"})).await;
+async fn a_delay_a_pause_and_limits_survive_a_restore() {
+    let (mut cluster, consumer) =
+        workers::start(json!({"delay": "1h", "max_leases": 2, "max_rate": "600/m"})).await;
     consumer.http.append("a", "x").await;
     cluster.wait_until_executed(1).await;
     let worker = consumer.as_worker("pod-1");
@@ -178,7 +179,7 @@ async fn a_delay_and_a_pause_survive_a_restore() {
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     restore_with(&mut cluster, &[]).await;
     cluster.wait_until_ready().await;
-    let expected = json!({"delay": "1h", "requested_delay": null, "paused": true, "scheduled": 1});
+    let expected = json!({"delay": "1h", "requested_delay": null, "paused": true, "scheduled": 1, "max_leases": 2, "max_rate": "600/m"});
     consumer.wait_for(expected).await;
     consumer.request("POST /resume", Value::Null).await.json(200);
     assert!(consumer.pull("wait=0s").await.is_empty());

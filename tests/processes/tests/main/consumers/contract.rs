@@ -78,12 +78,13 @@ async fn declarations(http: &TestHttpClient) -> ConsumerHttpClient {
     let settings = json!({
         "name": "orders", "subjects": [], "prefixes": ["orders/"], "order": "subject", "start": "first", "lease_timeout": "30s",
         "backoff_min": "1s", "backoff_max": "1m", "max_attempts": 0, "attempt_timeout": null, "delay": null, "owner": "",
+        "max_leases": null, "max_rate": null,
     });
     let mut expected = json!({
         "position": 0, "pending": 0, "oldest_pending_index": null, "oldest_pending_time": null, "ready": 0, "leased": 0, "waiting": 0,
         "parked": 0, "waiting_pulls": 0, "last_pull_time": null, "stalled": null, "pending_unparked": 0, "failing": 0,
         "oldest_failing": null, "longest_leased": null, "unserved_queues": 0, "unserved": null, "scheduled": 0, "next_due_time": null,
-        "requested_delay": null, "paused": false,
+        "requested_delay": null, "paused": false, "pending_runnable": 0, "limited_by": null, "postponed": 0, "oldest_postponed": null,
     });
     expected
         .as_object_mut()
@@ -184,13 +185,15 @@ async fn leases(orders: &ConsumerHttpClient) {
 }
 
 async fn commands(orders: &ConsumerHttpClient) {
+    let next_attempt = orders.queues("").await[0]["next_attempt_time"].take();
+    assert!(next_attempt.is_string());
     let waiting = json!({
         "subject": "orders/a", "index": 3, "state": "waiting", "attempts": 2, "error": "down", "worker": null, "leased_since": null,
-        "waits_for": null, "suspect": false,
+        "waits_for": null, "suspect": false, "postponed": false, "postponements": 0, "next_attempt_time": next_attempt,
     });
     let parked = json!({
         "subject": "orders/b", "index": 4, "state": "parked", "attempts": 1, "error": "<b>\n\u{1b}", "worker": null, "leased_since": null,
-        "waits_for": null, "suspect": false,
+        "waits_for": null, "suspect": false, "postponed": false, "postponements": 0, "next_attempt_time": null,
     });
     assert_eq!(
         orders.request("GET /queues", NONE).await.json(200),

@@ -29,7 +29,7 @@ async fn consumers_survive_handovers_and_failures() {
     );
     let parked = json!([{
         "subject": "bad", "index": 1, "state": "parked", "attempts": 1, "error": "no such user", "worker": null, "leased_since": null,
-        "waits_for": null, "suspect": false,
+        "waits_for": null, "suspect": false, "postponed": false, "postponements": 0, "next_attempt_time": null,
     }]);
 
     // A handover stores the acknowledgements that are not in a checkpoint yet, and the running lease.

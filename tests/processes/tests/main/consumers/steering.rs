@@ -91,11 +91,17 @@ async fn a_subject_shows_its_state_in_each_consumer_that_has_it() {
     let expect = async |members: Value| {
         let mut expected = json!({
             "index": 2, "attempts": 0, "error": "", "worker": null, "due_time": null, "out_of_range": false,
+            "postponed": false, "postponements": 0, "next_attempt_time": null,
         });
         for (name, value) in members.as_object().unwrap() {
             expected[name] = value.clone();
         }
-        assert_eq!(consumer.progress("orders/42").await, expected);
+        let mut progress = consumer.progress("orders/42").await;
+        assert_eq!(
+            progress["next_attempt_time"].take().is_string(),
+            expected["state"] == "waiting"
+        );
+        assert_eq!(progress, expected);
     };
     append_all(&consumer.http, ["users/1", "orders/42"]).await;
     let of_others = consumer.http.get("/v1/consumers?subject=users/1").await;

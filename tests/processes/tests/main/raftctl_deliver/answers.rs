@@ -73,7 +73,7 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &TestCluster) 
     let flags = format!(
         "a --prefix a/ --start first --http-url http://ann:pw1@{}/path-token?key=qk2 --http-headers {directory}/headers \
          --http-token-file {directory}/token --http-signing-secret-file {directory}/signing --retry-backoff 10ms..20ms \
-         --attempts-max 3 --http-listen 127.0.0.1:{port}",
+         --attempts-max 3 --max-leases 8 --consumer-attempt-timeout 1h --http-listen 127.0.0.1:{port}",
         endpoint.address
     );
     let mut process = deliver(cluster, &flags);
@@ -108,6 +108,9 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &TestCluster) 
     assert!(again.at - busy.at >= Duration::from_secs(2));
     assert_eq!(again.header("idempotency-key"), busy.header("ce-id"));
 
+    ConsumerHttpClient::at(cluster, 1, "a")
+        .wait_for(json!({"max_leases": 8, "attempt_timeout": "1h"}))
+        .await;
     let queues = ConsumerHttpClient::at(cluster, 1, "a")
         .queues("state=parked")
         .await;

@@ -4,6 +4,7 @@
 mod answers;
 mod commands;
 mod contents;
+mod limits;
 mod outages;
 
 use std::collections::BTreeMap;
