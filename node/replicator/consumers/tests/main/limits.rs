@@ -117,6 +117,27 @@ fn idle_time_saves_one_second_or_one_operation_and_commands_add_nothing() {
 }
 
 #[test]
+fn at_the_rate_slow_retries_get_every_fourth_lease() {
+    let settings = ConsumerSettings {
+        backoff_max_milliseconds: Some(1),
+        ..rate("1/s")
+    };
+    let mut fixture = with_open_gate("a b c d e f g h i j k l m", settings);
+    let mut subjects = String::new();
+    for _ in 0..12 {
+        let lease = leases_of(fixture.call(fixture.pull_request(1, 1, 60_000))).remove(0);
+        subjects += &lease.subject;
+        if lease.subject == "a" {
+            fixture.wait(SECOND / 2);
+            fixture.end(&lease, Nack);
+        } else {
+            fixture.end(&lease, Ack);
+        }
+    }
+    assert_eq!(subjects, "abcadefaghia");
+}
+
+#[test]
 fn limits_need_level_6_and_a_valid_form() {
     let mut fixture = ConsumerFixture::with("a", defaults());
     for (settings, expected) in [

@@ -76,6 +76,13 @@ impl<'a> LeaseDispatcher<'a> {
         self.gives_leases && self.limiter.blocking_limit(&self.backlog.queues).is_none()
     }
 
+    fn is_retry_fair(&self, now: MonotonicTime) -> bool {
+        match self.limiter.reached_limit(now) {
+            Some(v1::ConsumerLimit::MaxRate) => self.fairness.is_turn_of_retry(),
+            _ => self.fairness.is_within_retry_budget(self.backlog),
+        }
+    }
+
     fn eligibility(&self) -> PullEligibility<'_> {
         PullEligibility {
             settings: self.settings,
@@ -214,6 +221,7 @@ impl<'a> LeaseDispatcher<'a> {
             timeout: self.settings.lease_timeout,
         };
         self.backlog.queues.edit(subject, |queue| {
+            self.fairness.count_lease(queue);
             if queue.is_retry() {
                 self.retry_limit.retry_began();
             }
@@ -289,8 +297,7 @@ impl<'a> LeaseDispatcher<'a> {
             .chain(suspect)
             .min()
             .filter(|_| self.retry_limit.permits_retry());
-        let retry =
-            retry.filter(|_| self.fairness.is_within_retry_budget(self.backlog) || !first_attempts_wait);
+        let retry = retry.filter(|_| self.is_retry_fair(now) || !first_attempts_wait);
         let ready_longest = first_attempt.into_iter().chain(retry).min();
         if can_open && (self.fairness.prefers_new_queue() || ready_longest.is_none()) {
             let subject = Arc::clone(&self.backlog.read_ahead.first()?.queue);

@@ -3,13 +3,15 @@
 //! A lease is a **retry** if the last attempt of its queue has failed or was postponed, and otherwise a **first attempt**.
 //!
 //! No queue starves: leases alternate between the next queue that is not open yet and the open queue that has been ready longest. While
-//! first attempts wait, retries get at most a quarter of the leased time.
+//! first attempts wait, retries get at most a quarter of the leased time. At `max_rate`, leases are scarce and time is not, so they get a
+//! quarter of the leases instead.
 
 use std::time::Duration;
 
 use raftlog_time::MonotonicTime;
 
 use super::backlog::DeliveryBacklog;
+use super::queue::OpenQueue;
 use super::queues::DeliveryQueueSchedulingClass;
 
 /// While first attempts wait, they get this many times as many leases and as much leased time as retries.
@@ -25,6 +27,8 @@ pub(crate) struct DispatchFairness {
     debt: Duration,
     /// The leased time up to this moment is included in `debt`.
     counted_at: MonotonicTime,
+    /// The number of first attempts since the last retry.
+    first_attempts_in_row: u32,
 }
 
 impl DispatchFairness {
@@ -33,6 +37,7 @@ impl DispatchFairness {
             opens_next: true,
             debt: Duration::ZERO,
             counted_at: MonotonicTime::default(),
+            first_attempts_in_row: 0,
         }
     }
 
@@ -48,6 +53,18 @@ impl DispatchFairness {
     /// Gives the turn to the open queue that has been ready longest.
     pub(crate) fn prefer_ready_queue(&mut self) {
         self.opens_next = false;
+    }
+
+    pub(crate) fn count_lease(&mut self, queue: &OpenQueue) {
+        self.first_attempts_in_row = if queue.is_retry() {
+            0
+        } else {
+            self.first_attempts_in_row.saturating_add(1)
+        };
+    }
+
+    pub(crate) fn is_turn_of_retry(&self) -> bool {
+        self.first_attempts_in_row >= FIRST_ATTEMPTS_PER_RETRY
     }
 
     pub(crate) fn is_within_retry_budget(&self, backlog: &DeliveryBacklog) -> bool {

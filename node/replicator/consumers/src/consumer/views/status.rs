@@ -161,17 +161,15 @@ impl<'a> ConsumerStatusView<'a> {
         let postponed = self
             .backlog
             .queues
-            .all()
-            .iter()
-            .filter(|(_, queue)| queue.is_postponed());
-        let oldest_postponed = postponed.min_by_key(|(_, queue)| queue.next);
+            .cohorts()
+            .filter(|it| it.oldest.is_postponed());
+        let oldest_postponed = postponed.min_by_key(|it| it.oldest.next);
         v1::ConsumerCauses {
             oldest_failing: oldest_failing.map(|it| self.describe_queue(it.subject, &it.oldest, context)),
             longest_leased: longest_leased
                 .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
             unserved: self.backlog.unserved_entries(self.settings),
-            oldest_postponed: oldest_postponed
-                .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
+            oldest_postponed: oldest_postponed.map(|it| self.describe_queue(it.subject, &it.oldest, context)),
         }
     }
 
