@@ -9,8 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::{CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedKvTable, ReplicatedKvTableDelta};
+use raftlog_application::table::{
+    CHANGES_BYTES_MAX, ReplicatedKvTable, ReplicatedKvTableDelta, TABLE_BYTES_MAX,
+};
 use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_proto::v1::ExportConsumersResponse;
 
 use crate::{
     contents::ArchiveContents,
@@ -21,7 +24,9 @@ use crate::{
 };
 
 const VERSION: u8 = 1;
-const PARTS_MAX: usize = GROUPS_MAX * (CHANGES_BYTES_MAX + 2) / PART_BYTES + 1;
+const PARTS_MAX: usize = TABLE_BYTES_MAX / PART_BYTES + 2;
+/// Maximum number of pages in an export.
+pub(crate) const PAGES_MAX: usize = TABLE_BYTES_MAX / CHANGES_BYTES_MAX;
 /// The content of each [`ConsumerTableChangeWindow`].
 const TIME_RECORD_TEXT: &str = "The name of this object says when the cluster got a table of consumers.\n";
 const DAY_MILLISECONDS: i64 = 24 * 60 * 60 * 1000;
@@ -40,6 +45,50 @@ pub struct ExportedConsumerTable {
     pub consumers: StoredConsumers,
 }
 
+/// The pages of an export so far.
+#[derive(Debug, Default)]
+pub(crate) struct ConsumerTablePages {
+    table: ReplicatedKvTable,
+    pub(crate) revision: Option<u64>,
+    pub(crate) next_key: Bytes,
+}
+
+impl ConsumerTablePages {
+    pub(crate) fn last_name(&self) -> String {
+        self.table
+            .groups()
+            .last()
+            .map(|(name, _)| name.to_string())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn add(&mut self, page: &ExportConsumersResponse) -> Result<(), LogDecodeError> {
+        if !self.next_key.is_empty() && self.revision != Some(page.revision) {
+            // The rest of the last consumer will not come.
+            self.table = ReplicatedKvTable::default();
+        }
+        for encoded in &page.consumers {
+            let changes = ReplicatedKvTableDelta::decode(&mut encoded.clone())?;
+            // A node that lacks the revision of the earlier pages begins again.
+            let goes_back = changes
+                .0
+                .iter()
+                .any(|change| change.clears && *change.name <= *self.last_name());
+            if goes_back {
+                self.table = ReplicatedKvTable::default();
+            }
+            self.table.apply(&changes);
+        }
+        self.revision = Some(page.revision);
+        self.next_key = page.next_key.clone();
+        Ok(())
+    }
+
+    pub(crate) fn decode(&self) -> Result<StoredConsumers, LogDecodeError> {
+        stored::decode(&self.table)
+    }
+}
+
 /// Decodes consecutive [`ReplicatedKvTableDelta`] of an empty table.
 pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, LogDecodeError> {
     let mut table = ReplicatedKvTable::default();
@@ -49,17 +98,13 @@ pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, LogDecodeErr
     stored::decode(&table)
 }
 
-fn changes(consumers: &StoredConsumers) -> impl Iterator<Item = ReplicatedKvTableDelta> {
-    consumers
-        .iter()
-        .map(|(name, consumer)| ReplicatedKvTableDelta(vec![consumer.change(name, None)]))
-}
-
 /// The replicated table with these consumers.
 pub(crate) fn table(consumers: &StoredConsumers) -> ReplicatedKvTable {
     let mut table = ReplicatedKvTable::default();
-    for changes in changes(consumers) {
-        table.apply(&changes);
+    for (name, consumer) in consumers {
+        for change in consumer.to_changes(name) {
+            table.apply(&ReplicatedKvTableDelta(vec![change]));
+        }
     }
     table
 }
@@ -87,8 +132,10 @@ pub(crate) async fn write(
         .values_mut()
         .for_each(StoredConsumer::forget_workers);
     let mut encoded = vec![VERSION];
-    for changes in changes(&table.consumers) {
-        changes.encode(&mut encoded);
+    for (name, consumer) in std::mem::take(&mut table.consumers) {
+        for change in consumer.to_changes(&name) {
+            ReplicatedKvTableDelta(vec![change]).encode(&mut encoded);
+        }
     }
     let name = ConsumerTableObjectName {
         index: table.index,
@@ -182,17 +229,18 @@ pub(crate) async fn first_needed(
     let (earlier, later) = split(contents, base, Some(time));
     // `verify` reports a corrupt table, which must not stop retention for ever.
     let ignored = &mut Vec::new();
-    let tables = [
-        first_intact(store, contents.cluster, &mut earlier.iter().rev(), ignored).await?,
-        first_intact(store, contents.cluster, &mut later.iter(), ignored).await?,
-        first_intact(store, contents.cluster, &mut later.iter().rev(), ignored).await?,
-    ];
-    let consumers = tables
-        .iter()
-        .flatten()
-        .flat_map(|(_, consumers)| consumers.values());
-    let firsts = consumers.map(|consumer| consumer.first_needed().0);
-    Ok(firsts.filter(|first| *first >= kept).fold(u64::MAX, u64::min))
+    // Only one table is in memory at a time.
+    let first_of = |table: Option<(ConsumerTableObjectName, StoredConsumers)>| {
+        let consumers = table
+            .into_iter()
+            .flat_map(|(_, consumers)| consumers.into_values());
+        let firsts = consumers.map(|consumer| consumer.first_needed().0);
+        firsts.filter(|first| *first >= kept).fold(u64::MAX, u64::min)
+    };
+    let before = first_of(first_intact(store, contents.cluster, &mut earlier.iter().rev(), ignored).await?);
+    let after = first_of(first_intact(store, contents.cluster, &mut later.iter(), ignored).await?);
+    let newest = first_of(first_intact(store, contents.cluster, &mut later.iter().rev(), ignored).await?);
+    Ok(before.min(after).min(newest))
 }
 
 /// The objects of the tables that no restore from the operation `base` and `time` on needs. The first part of each comes first.

@@ -588,6 +588,7 @@ fn services(
         connections_max,
     );
     let cluster = ClusterService {
+        exports: Arc::default(),
         members: Arc::clone(&operations.members),
         config,
         core: core.clone(),

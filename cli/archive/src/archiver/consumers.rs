@@ -1,9 +1,9 @@
 //! Archives the table of consumers, the executor's progress and the feature level, in each flush interval in which they have changed. They
-//! change without new operations too.
+//! change without new operations too. A table that draws on the pool of open queues is stored less often.
 
 use std::{convert::Infallible, time::Duration};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ArchiverEvent, ArchiverSession};
 use crate::{
@@ -16,13 +16,15 @@ use crate::{
 
 /// Minimum interval between requests for the table, however short the flush interval is.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The next table waits this long for each dormant queue of the last, so that large tables take about 50 KB a second.
+const PAUSE_PER_DORMANT_QUEUE: Duration = Duration::from_micros(1_500);
 /// Time limit for the table of an archiver that is stopped, so that a lost cluster does not delay it.
 const FINAL_TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<S: ArchiveSource> ArchiverSession<'_, S> {
     pub(super) async fn archive_consumers_regularly(&self) -> Infallible {
         loop {
-            let _ = self.archive_consumers().await;
+            let _ = self.archive_due_state().await;
             sleep(self.settings.flush_interval.max(INTERVAL_MIN)).await;
         }
     }
@@ -31,10 +33,16 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         let _ = timeout(FINAL_TABLE_TIMEOUT, self.archive_consumers()).await;
     }
 
-    /// Archives the table of consumers. A failure does not stop the operations from being archived.
+    /// Archives the table of consumers now, however large it is.
+    pub(super) async fn archive_consumers(&self) -> Result<(), ArchiveError> {
+        self.next_table.set(None);
+        self.archive_due_state().await
+    }
+
+    /// Archives the table of consumers if it is due. A failure does not stop the operations from being archived.
     ///
     /// A cluster can be archived from its replicators alone. So it is no error that no node responds, unless it is known to have consumers.
-    pub(super) async fn archive_consumers(&self) -> Result<(), ArchiveError> {
+    async fn archive_due_state(&self) -> Result<(), ArchiveError> {
         let (archived, progress, level) = tokio::join!(
             self.archive_table(),
             self.archive_progress(),
@@ -53,7 +61,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
 
     async fn archive_table(&self) -> Result<(), ArchiveError> {
         // Consumers need a feature level at which operations have attributes.
-        if self.attributes_from.get() == 0 {
+        if self.attributes_from.get() == 0 || self.next_table.get() > Some(Instant::now()) {
             return Ok(());
         }
         let previous = self.table.get();
@@ -73,7 +81,14 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                 time: (self.wall)(),
                 previous,
             };
+            let rows = table
+                .consumers
+                .values()
+                .flat_map(|consumer| consumer.rows.values());
+            let dormant: u32 = rows.map(|row| u32::from(row.extent.is_some())).sum();
             let bytes = consumers::write(self.store, self.cluster, table, sighting).await?;
+            self.next_table
+                .set(Some(Instant::now() + PAUSE_PER_DORMANT_QUEUE * dormant));
             self.set_size(self.bytes.get().saturating_add(bytes));
         }
         self.table.set(observed);

@@ -165,6 +165,8 @@ struct ArchiverSession<'a, S> {
     seen_level: Cell<FeatureLevel>,
     /// The last attempt to archive the table, the progress or the feature level has failed.
     table_fails: Cell<bool>,
+    /// No table is due before this time.
+    next_table: Cell<Option<tokio::time::Instant>>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
     arrived: Notify,
     /// The last archived operation.
@@ -346,6 +348,7 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
             level: Cell::new(level::highest(contents.levels.iter())),
             seen_level: Cell::new(level::highest(contents.levels.iter())),
             table_fails: Cell::new(false),
+            next_table: Cell::new(None),
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),
             awaited: watch::Sender::new(0),

@@ -156,16 +156,14 @@ impl ArchiveSource for ClusterArchiveSource {
             revision: u64::MAX,
             consumers: consumers::StoredConsumers::new(),
         };
-        for _ in 0..raftlog_application::table::GROUPS_MAX {
+        let mut pages = consumers::ConsumerTablePages::default();
+        for _ in 0..consumers::PAGES_MAX {
             let request = ExportConsumersRequest {
                 feature_level_max: FeatureLevel::LATEST.get().into(),
                 known_revision: Some(known),
-                after: table
-                    .consumers
-                    .keys()
-                    .next_back()
-                    .map(ToString::to_string)
-                    .unwrap_or_default(),
+                after: pages.last_name(),
+                next_key: pages.next_key.clone(),
+                revision: pages.revision,
             };
             let page = self
                 .client
@@ -185,8 +183,8 @@ impl ArchiveSource for ClusterArchiveSource {
                     consumers: consumers::StoredConsumers::new(),
                 }));
             }
-            // The table gets the lowest revision of its pages, so that anything that has changed between the pages is archived with the
-            // next table.
+            // The pages of a node before version 0.5.0 may differ in their revisions. The table gets the lowest, so that anything that has
+            // changed between them is archived with the next table.
             table.index = table.index.max(page.commit_index);
             table.revision = table.revision.min(page.revision);
             let invalid = |why| {
@@ -194,10 +192,9 @@ impl ArchiveSource for ClusterArchiveSource {
                     "a node has sent an invalid table of consumers ({why}): check its version"
                 ))
             };
-            table
-                .consumers
-                .extend(consumers::decode(page.consumers.concat().into()).map_err(invalid)?);
+            pages.add(&page).map_err(invalid)?;
             if !page.more {
+                table.consumers = pages.decode().map_err(invalid)?;
                 return Ok(Some(table));
             }
         }

@@ -183,6 +183,40 @@ impl StoredConsumer {
         CHANGES_BYTES_MAX.saturating_sub(bytes + 2 * GROUP_HEADER_BYTES)
     }
 
+    /// Returns the changes that add this consumer to a table. Each fits into an entry, and within the share there is only one.
+    pub fn to_changes(&self, name: &Arc<str>) -> impl Iterator<Item = KvTableGroupChange> {
+        let without_rows = Self {
+            settings: self.settings.clone(),
+            rows: BTreeMap::new(),
+            leases: self.leases.clone(),
+            update: self.update.clone(),
+            delay_reduction: self.delay_reduction.clone(),
+            ..*self
+        };
+        let mut first = Some(without_rows.change(name, None));
+        let mut rows = self
+            .rows
+            .iter()
+            .map(|(subject, row)| (row_key(subject, row), row.encode()))
+            .peekable();
+        std::iter::from_fn(move || {
+            let further = || KvTableGroupChange {
+                name: Arc::clone(name),
+                clears: false,
+                values: BTreeMap::new(),
+            };
+            let mut change = first.take().or_else(|| rows.peek().map(|_| further()))?;
+            let mut bytes = change.bytes();
+            while let Some((key, value)) = rows
+                .next_if(|(key, value)| bytes + LENGTHS_BYTES + key.len() + value.len() <= CHANGES_BYTES_MAX)
+            {
+                bytes += LENGTHS_BYTES + key.len() + value.len();
+                change.values.insert(key, Some(value));
+            }
+            Some(change)
+        })
+    }
+
     /// Returns the change of the table that turns `before` into this consumer. Without `before`, the change replaces the whole group.
     pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> KvTableGroupChange {
         let mut values = BTreeMap::new();

@@ -48,6 +48,7 @@ pub(crate) struct ClusterService {
     pub(crate) metrics: NodeMetrics,
     /// One permit for each download in progress.
     pub(crate) downloads: Arc<Semaphore>,
+    pub(crate) exports: Arc<export::RunningConsumerExports>,
     pub(crate) forwarder: Arc<LeaderForwarder>,
     pub(crate) members: Arc<MemberStatusClient>,
     pub(crate) guard: AccessGuard,
