@@ -100,6 +100,11 @@ pub(super) struct ReplicatorFlags {
     #[arg(long, env = "REPLICATOR_READ_CACHE_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) read_cache_bytes: Option<u64>,
 
+    /// Size of the pool of open queues, on which all consumers draw beyond their own shares; one may take four fifths. Needs feature level 6
+    /// [default: 250000, but at most one for each KiB of the container's memory limit, and for each 2 KiB of the volume]
+    #[arg(long, env = "REPLICATOR_OPEN_QUEUES_MAX", value_name = "N", value_parser = clap::value_parser!(u32).range(..=4_000_000))]
+    pub(super) open_queues_max: Option<u32>,
+
     /// Maximum number of watches at a time. Archivers and reads that end by themselves have further places
     #[arg(long, env = "REPLICATOR_WATCHERS_MAX", value_name = "N", default_value = "4096",
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]

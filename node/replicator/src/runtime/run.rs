@@ -108,7 +108,19 @@ pub(super) async fn run(
     let reader = OperationReader::new(handle.clone(), subjects.clone(), cache_bytes);
     reader.register(&mut registry);
     let upkeep = tokio::spawn(upkeep);
-    let (consumers, link, consuming) = ConsumerRuntime::new(config.node, handle.clone(), Arc::clone(&reader));
+    let volume = VolumeMonitor::of(&config.data_dir).map_err(|error| {
+        anyhow!(
+            "cannot measure the volume of {}: {error}",
+            config.data_dir.display()
+        )
+    })?;
+    let pool_size = super::consumers::pool_size(
+        config.open_queues_max,
+        raftlog_process::memory::limit(),
+        volume.space().bytes,
+    );
+    let (consumers, link, consuming) =
+        ConsumerRuntime::new(config.node, handle.clone(), Arc::clone(&reader), pool_size);
     consumers.register(&mut registry);
     let consuming = tokio::spawn(consuming);
     listeners
@@ -132,12 +144,6 @@ pub(super) async fn run(
     let executor = ExecutorRuntime::start(setup, &core, &mut registry)?;
     let executor_status = executor.task_status();
     let hashes = executor.hashes();
-    let volume = VolumeMonitor::of(&config.data_dir).map_err(|error| {
-        anyhow!(
-            "cannot measure the volume of {}: {error}",
-            config.data_dir.display()
-        )
-    })?;
     let (disk, lost) = start_disk_thread(disk, volume.clone())
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 

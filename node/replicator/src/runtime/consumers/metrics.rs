@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{Atomic, Gauge};
 use prometheus_client::registry::Registry;
-use raftlog_consumers::Request;
+use raftlog_consumers::{Request, pool_places_per_consumer};
 use raftlog_proto::v1::{Consumer, ConsumerLimit, ConsumerStall, ConsumerStatus, LeaseAction};
 use raftlog_time::UnixMicros;
 
@@ -66,6 +66,10 @@ raftlog_metrics::declare! {
         queues: Family<MetricLabelPairs<2>, Gauge> = "raftlog_consumer_queues",
         /// On the leader, by consumer: queues that are not parked, and have failed attempts or an error, or wait for a worker that hangs
         failing_queues: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_failing_queues",
+        /// On the leader, by consumer: the places that it takes in the pool of open queues, beyond its share
+        pooled_queues: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_pooled_queues",
+        /// On the leader, by consumer: how full the pool of open queues is, or the four fifths that it may take if those are fuller; 0 within its share, and it stalls at 1
+        pool_used: Family<MetricLabelPairs<1>, FloatGauge> = "raftlog_consumer_pool_used_ratio",
         /// On the leader, by consumer: pulls that wait for a lease
         waiting_pulls: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_waiting_pulls",
         /// On the leader, by consumer: time since the last pull, or since this leader serves the consumer; 0 while a pull waits
@@ -152,6 +156,7 @@ impl PerConsumerMetrics {
             (&self.scheduled, status.and_then(|it| it.scheduled)),
             (&self.paused, status.map(|it| it.paused.into())),
             (&self.failing_queues, status.map(|it| it.failing.into())),
+            (&self.pooled_queues, status.map(|it| it.pooled_queues.into())),
             (&self.oldest_index, status.map(|it| it.oldest_pending_index)),
             (&self.waiting_pulls, status.map(|it| it.waiting_pulls.into())),
         ] {
@@ -163,6 +168,7 @@ impl PerConsumerMetrics {
         ] {
             set(family, &labels, value.map(|age| age.as_secs_f64()));
         }
+        set(&self.pool_used, &labels, status.map(pool_used));
         set(&self.retention_used, &labels, status.map(|it| it.retention_used));
         for (state, count) in [
             ("ready", status.map(|it| it.ready)),
@@ -190,6 +196,15 @@ impl PerConsumerMetrics {
         let meets_damage = status.map(|it| i64::from(it.chunk_damaged));
         set(&self.stalled, &with("reason", "CHUNK_DAMAGED"), meets_damage);
     }
+}
+
+fn pool_used(status: &ConsumerStatus) -> f64 {
+    if status.pooled_queues == 0 {
+        return 0.0;
+    }
+    let ratio = |used: u32, size: u32| f64::from(used) / f64::from(size.max(1));
+    let own_size = u32::try_from(pool_places_per_consumer(status.pool_size as usize)).unwrap_or(u32::MAX);
+    ratio(status.pool_used, status.pool_size).max(ratio(status.pooled_queues, own_size))
 }
 
 /// The age of the oldest pending operation: zero if none is pending, and `None` if its time is unknown.

@@ -9,6 +9,7 @@ mod events;
 mod history;
 mod members;
 mod metrics;
+mod pool_size;
 mod query;
 mod task;
 
@@ -27,10 +28,11 @@ use super::handle::{OutboundNodeChannels, ReplicatorCoreHandle};
 use events::{ConsumerEventSender, ConsumerTaskEvent, NodeStreamSenders};
 use history::ConsumerHistoryReader;
 use metrics::ConsumerMetrics;
+pub(super) use pool_size::pool_size;
 use task::ConsumerTask;
 
 /// Maximum number of the node's messages that wait for the task. The largest table is loaded in fewer parts than this.
-const CONTROLS_MAX: usize = 512;
+const CONTROLS_MAX: usize = 4_096;
 /// Maximum number of calls that the core has not taken yet. The core has its own limits for the calls that it has taken.
 const ARRIVING_CALLS_MAX: usize = 8_192;
 /// Maximum time that a stop waits for the commit of the last checkpoint.
@@ -78,6 +80,7 @@ impl ConsumerRuntime {
         node: NodeNumber,
         handle: ReplicatorCoreHandle,
         reader: Arc<OperationReader>,
+        pool_size: usize,
     ) -> (Arc<Self>, ConsumerControlForwarder, impl Future<Output = ()>) {
         let (events, queue) = mpsc::unbounded_channel();
         let metrics = ConsumerMetrics::default();
@@ -101,7 +104,7 @@ impl ConsumerRuntime {
             last_call: AtomicU64::new(0),
             metrics,
         });
-        let task = ConsumerTask::new(node, Arc::clone(&consumers));
+        let task = ConsumerTask::new(node, Arc::clone(&consumers), pool_size);
         (consumers, link, task.run(queue, snapshots))
     }
 

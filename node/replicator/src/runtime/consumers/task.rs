@@ -51,10 +51,14 @@ pub(super) struct ConsumerTask {
 }
 
 impl ConsumerTask {
-    pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
+    pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>, pool_size: usize) -> Self {
+        let limits = ConsumerLimits {
+            pool_size,
+            ..ConsumerLimits::default()
+        };
         Self {
             node,
-            core: ConsumerCore::new(ConsumerLimits::default(), rand::random()),
+            core: ConsumerCore::new(limits, rand::random()),
             shared,
             stream: None,
             responders: HashMap::new(),
