@@ -50,7 +50,7 @@ mod wall_clocks;
 
 pub use admin_scenario::SimRetainAllScenario;
 pub use cluster::{CommitLatencyWorkload, SimCluster, SimRunOutcome};
-pub use consumers::{run_consumers, run_limited_consumers, run_managed_consumers};
+pub use consumers::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
 pub use delivery::run_delivery;
 pub use fault::SimFault;
 pub use latency_matrix::LatencyMatrix;

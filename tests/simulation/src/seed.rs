@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftlog_planted::with_bug;
 
 use crate::cluster::{SimCluster, SimRunOutcome};
-use crate::consumers::{run_consumers, run_limited_consumers, run_managed_consumers};
+use crate::consumers::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
 use crate::delivery::run_delivery;
 use crate::options::SimOptions;
 use crate::violation::InvariantViolation;
@@ -33,6 +33,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
         } else {
             run_limited_consumers(options.seed, prints_story)?;
         }
+        run_pooled_consumers(options.seed, prints_story)?;
         let mut outcome = run_cluster(options);
         for options in [
             options.with_consumers(),

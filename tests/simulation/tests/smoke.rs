@@ -9,7 +9,7 @@ use raftlog_raft::ids::OperationIndex;
 use simulation::coverage::{CoveragePoint, SimCoverage};
 use simulation::{
     SimCluster, SimOptions, SimOverrides, SimRetentionMode, SimRunOutcome, run_consumers, run_delivery,
-    run_limited_consumers, run_managed_consumers, run_seed,
+    run_limited_consumers, run_managed_consumers, run_pooled_consumers, run_seed,
 };
 
 fn run(options: &SimOptions) -> SimRunOutcome {
@@ -141,6 +141,19 @@ fn limits_and_postponements_keep_their_rules_under_faults() {
     let mut unseen: Vec<CoveragePoint> = CoveragePoint::ALL.iter().copied().filter(is_expected).collect();
     for seed in (1..).step_by(2).take(seeds) {
         let result = run_limited_consumers(seed, true);
+        let coverage = result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}"));
+        unseen.retain(|&seen| coverage.of(seen) == 0);
+    }
+    assert_eq!(unseen, []);
+}
+
+#[test]
+fn pool_and_rounds_of_checkpoints_keep_their_rules_under_faults() {
+    let seeds = std::env::var("RAFT_TEST_ROUNDS").map_or(20, |rounds| rounds.parse().unwrap());
+    let is_expected = |seen: &CoveragePoint| seen.name().starts_with("pool:");
+    let mut unseen: Vec<CoveragePoint> = CoveragePoint::ALL.iter().copied().filter(is_expected).collect();
+    for seed in 0..seeds {
+        let result = run_pooled_consumers(seed, true);
         let coverage = result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}"));
         unseen.retain(|&seen| coverage.of(seen) == 0);
     }

@@ -58,7 +58,8 @@ pub(super) struct ConsumerLeaseModel {
     pub(super) exclusive_until: MonotonicTime,
     /// It began with one operation.
     pub(super) is_single: bool,
-    /// With the order `log`, its operations may be those of another filter. It is then forgotten soon after its end.
+    /// With the order `log`, its operations may be those of another filter. It is then forgotten soon after its end, as it is
+    /// when its queue becomes dormant.
     pub(super) may_be_outdated: bool,
     /// An erasure has affected the lease, so its failure may not count, and its token may end with it.
     pub(super) may_be_erased: bool,

@@ -262,6 +262,13 @@ impl ConsumerLeaseTableModel {
         }
     }
 
+    /// Allows for the loss of the tokens of ended leases, which a dormant queue does not keep.
+    pub(super) fn allow_dormant_queues(&mut self) {
+        for lease in self.by_queue.values_mut() {
+            lease.may_be_outdated |= !lease.runs();
+        }
+    }
+
     /// Ends the leases of the pulls that a worker has abandoned before this one.
     pub(super) fn abandon(&mut self, pull: &v1::PullRequest, coverage: &mut SimCoverage) {
         let abandoned = pull.last_answered + 1..pull.number;

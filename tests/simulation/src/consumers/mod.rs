@@ -24,6 +24,7 @@ mod management;
 mod model;
 mod progress;
 mod redelivery;
+mod rounds;
 mod schedule;
 mod server;
 mod service;
@@ -45,7 +46,7 @@ use clients::{SimConsumerCall, SimConsumerClients};
 use progress::ConsumerProgressModel;
 pub(crate) use server::ConsumerCoreWithOracle;
 use service::SimWorkerDeployment;
-pub use standalone::{run_consumers, run_limited_consumers, run_managed_consumers};
+pub use standalone::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
 use subjects::SubjectIndexModel;
 
 use crate::coverage::{CoveragePoint, SimCoverage};

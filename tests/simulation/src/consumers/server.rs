@@ -21,6 +21,7 @@ use rand::RngExt as _;
 use super::clients::SimConsumerCall;
 use super::model::ConsumerModel;
 use super::redelivery::ObservedRedelivery;
+use super::rounds::{self, CheckpointRoundModel};
 use super::schedule::DeliveryScheduleModel;
 use super::subject_state::ExpectedSubjectDeliveryState;
 use super::{ConsumerSimWorld, SimClockReading, decode, erasure};
@@ -49,7 +50,7 @@ struct PendingConsumerCallModel {
     is_command: bool,
     /// It needs a higher feature level.
     is_unavailable: bool,
-    /// The first checkpoint since then that has its consumer.
+    /// The last checkpoint of the first round since then that has its consumer.
     checkpoint: Option<u64>,
 }
 
@@ -76,6 +77,9 @@ struct ConsumerEpochModel {
     snapshot: OperationIndex,
     /// The position of each consumer in `table`.
     positions: BTreeMap<Arc<str>, OperationIndex>,
+    /// The rounds whose last checkpoint was not sent yet.
+    rounds: BTreeMap<Arc<str>, CheckpointRoundModel>,
+    has_round_in_handover: bool,
     awaits_commit: bool,
     handover: ConsumerHandoverModelPhase,
 }
@@ -163,11 +167,22 @@ impl ConsumerCoreWithOracle {
         world: &mut ConsumerSimWorld,
     ) -> InvariantResult {
         world.trace_line(now, || format!("{control:?}"));
+        if control == ConsumersControl::End && !self.epoch.rounds.is_empty() {
+            world.coverage.count(CoveragePoint::RoundInterrupted);
+        }
         match &control {
             ConsumersControl::Load(part) => _ = self.loaded.apply(part),
             ConsumersControl::Begin(_) => {
                 let table = std::mem::take(&mut self.loaded);
-                let consumers = decode(&table)?;
+                let mut consumers = decode(&table)?;
+                consumers.values_mut().for_each(rounds::forget_leftover_leases);
+                if consumers
+                    .values()
+                    .flat_map(|stored| stored.rows.values())
+                    .any(|row| row.extent.is_some())
+                {
+                    world.coverage.count(CoveragePoint::DormantQueuesLoaded);
+                }
                 check_invariant(
                     world.tables.iter().rev().any(|committed| *committed == table),
                     "an epoch begins from a committed table",
@@ -329,6 +344,9 @@ impl ConsumerCoreWithOracle {
                 true
             }
             (Request::Reset(_), Some(model), _) => {
+                if self.epoch.rounds.remove(name).is_some() {
+                    world.coverage.count(CoveragePoint::RoundAbandoned);
+                }
                 model.reset(position, &world.log);
                 true
             }
@@ -405,7 +423,12 @@ impl ConsumerCoreWithOracle {
         };
         let describe = || format!("{name} is at {position}, and stored at {stored}");
         if sent.is_some_and(|checkpoint| checkpoint.is_last) {
-            return check_invariant(stored == position, "a handover stores every position", describe);
+            // A round stores the position at its beginning. The operations that were passed since are not done, or do not match.
+            return check_invariant(
+                stored == position || self.epoch.has_round_in_handover,
+                "a handover stores every position",
+                describe,
+            );
         }
         let can_store = self.core.is_serving() && !self.epoch.is_full && !self.epoch.awaits_commit;
         let is_due = can_store && stored < position.min(self.epoch.snapshot);
@@ -489,6 +512,9 @@ impl ConsumerCoreWithOracle {
         if self.epoch.handover == ConsumerHandoverModelPhase::NotBegun {
             for model in self.epoch.models.values_mut() {
                 model.leases.expire(now);
+                if self.limits.pool_size > 0 {
+                    model.leases.allow_dormant_queues();
+                }
             }
         }
         let names = world.clients.names();
@@ -676,19 +702,39 @@ impl ConsumerCoreWithOracle {
         world: &mut ConsumerSimWorld,
     ) -> InvariantResult {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));
+        let before = self.epoch.table.clone();
         self.epoch.table.apply(&checkpoint.changes);
         let consumers = decode(&self.epoch.table)?;
         self.epoch.positions = positions_of(&consumers);
         self.epoch.awaits_commit = true;
         for change in &checkpoint.changes.0 {
-            for asked in self
-                .calls
-                .values_mut()
-                .filter(|asked| *asked.client_call.name == *change.name)
-            {
-                asked.checkpoint.get_or_insert(number);
-            }
             let stored = consumers.get(&change.name);
+            let mut round = self.epoch.rounds.remove(&change.name);
+            if change.clears && round.take().is_some() {
+                world.coverage.count(CoveragePoint::RoundAbandoned);
+            }
+            if let Some(stored) = stored {
+                rounds::check_extents(stored, &world.log)?;
+                if self.core.is_within_round(&change.name) {
+                    world.coverage.count(CoveragePoint::RoundContinued);
+                    let round = round.map_or_else(|| self.begin_round(&change.name, &before), Ok)?;
+                    round.check_part(stored, &world.log)?;
+                    self.epoch.rounds.insert(Arc::clone(&change.name), round);
+                    continue;
+                }
+            }
+            let last_call = round.as_ref().map_or(self.last_call, |round| round.last_call);
+            for (_, asked) in self.calls.range_mut(..=ConsumerCallId(last_call)) {
+                if *asked.client_call.name == *change.name {
+                    asked.checkpoint.get_or_insert(number);
+                }
+            }
+            if let Some(round) = round {
+                self.epoch.has_round_in_handover |=
+                    self.epoch.handover != ConsumerHandoverModelPhase::NotBegun;
+                round.check_end(stored)?;
+                continue;
+            }
             self.check(&change.name, stored, world)?;
             check_invariant(
                 self.epoch.handover != ConsumerHandoverModelPhase::NotBegun
@@ -708,6 +754,23 @@ impl ConsumerCoreWithOracle {
             self.last_checkpoint(&consumers, world)?;
         }
         Ok(())
+    }
+
+    fn begin_round(
+        &self,
+        name: &str,
+        before: &ReplicatedKvTable,
+    ) -> Result<CheckpointRoundModel, InvariantViolation> {
+        let states = decode(before)?.remove(name).zip(self.core.uncommitted(name));
+        let (before, target) = states.ok_or_else(|| InvariantViolation {
+            invariant: "a new consumer is stored in one checkpoint",
+            what: name.to_owned(),
+        })?;
+        Ok(CheckpointRoundModel {
+            before,
+            target,
+            last_call: self.last_call,
+        })
     }
 
     /// Checks that the next leader will repeat nothing, if it begins from these consumers.

@@ -76,13 +76,30 @@ pub fn run_limited_consumers(seed: u64, prints_story: bool) -> Result<SimCoverag
     run_scenario(seed, ConsumerSimScenario::Limited, prints_story)
 }
 
+/// One of those scenarios with tiny shares and checkpoints, so that queues become dormant, and rounds are interrupted.
+pub fn run_pooled_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
+    let scenario = match seed % 3 {
+        0 => ConsumerSimScenario::Plain,
+        1 => ConsumerSimScenario::Managed,
+        _ => ConsumerSimScenario::Limited,
+    };
+    complete_run(|| ConsumerSimRun::new(seed, scenario).with_pool(), prints_story)
+}
+
 fn run_scenario(
     seed: u64,
     scenario: ConsumerSimScenario,
     prints_story: bool,
 ) -> Result<SimCoverage, InvariantViolation> {
+    complete_run(|| ConsumerSimRun::new(seed, scenario), prints_story)
+}
+
+fn complete_run(
+    begin: impl Fn() -> ConsumerSimRun,
+    prints_story: bool,
+) -> Result<SimCoverage, InvariantViolation> {
     let run = |prints_story| {
-        let mut run = ConsumerSimRun::new(seed, scenario);
+        let mut run = begin();
         run.world.prints_trace = prints_story;
         run.run().map_err(|InvariantViolation { invariant, what }| {
             let what = format!(
@@ -185,6 +202,17 @@ impl ConsumerSimRun {
             run.schedule(0, event);
         }
         run
+    }
+
+    fn with_pool(mut self) -> Self {
+        let clients = &mut self.world.clients;
+        self.limits.queues_max = clients.one_of(&[2, 3, 4, 8]);
+        self.limits.pool_size = clients.one_of(&[5, 100, 100]);
+        self.limits.round_part_bytes = clients.one_of(&[1, 1, 100]);
+        self.subjects = 20;
+        self.has_log_clock = true;
+        self.server = ConsumerCoreWithOracle::new(self.limits, &mut self.world);
+        self
     }
 
     fn is_managed(&self) -> bool {

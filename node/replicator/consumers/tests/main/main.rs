@@ -12,6 +12,7 @@ mod leases;
 mod limits;
 mod pause;
 mod permissions;
+mod pool;
 mod position;
 mod postponing;
 mod redelivery;
