@@ -27,7 +27,7 @@ pub enum ReleasedVersion {
 }
 
 impl ReleasedVersion {
-    fn commit(self) -> &'static str {
+    pub(crate) fn commit(self) -> &'static str {
         match self {
             Self::V0_1 => "93444da",
             Self::V0_2 => "5ddadeb2",

@@ -28,6 +28,7 @@
 
 mod deliver;
 mod process;
+mod released;
 mod rust;
 mod rust_workers;
 

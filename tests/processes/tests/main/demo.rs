@@ -120,8 +120,17 @@ async fn the_demo_serves_a_page_that_shows_its_cluster() {
     let demo = DemoFixture::prepare();
     let usual = demo.ports.at(1) + 2_999;
     for (flags, is_busy) in [
-        (&["--nodes", "3", "--retain-all"][..], false),
-        (&["--nodes", "3", "--tls"], true),
+        (
+            &[
+                "--nodes",
+                "3",
+                "--event-store",
+                "--allow-erasure",
+                "--expire=jobs/=1h",
+            ][..],
+            false,
+        ),
+        (&["--nodes", "3", "--retain-all", "--tls"], true),
     ] {
         let _holder = is_busy.then(|| TcpListener::bind(("127.0.0.1", usual)).expect("the port is reserved"));
         let mut process = demo.start(flags);

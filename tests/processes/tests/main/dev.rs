@@ -11,6 +11,7 @@ use raftlog_client::{Append, NewOperation};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::expired_reads::wait_until_expired;
 use crate::http_api::client::TestHttpClient;
 
 async fn raftctl(arguments: &[&str]) -> FinishedProcess {
@@ -34,6 +35,19 @@ async fn a_data_directory_keeps_the_log_for_a_start_on_another_port() {
             .expect(1, &["in use by another raftctl dev"]);
     }
     assert!(DevServer::start_binary(binaries::path("raftctl"), &["--nonsense"]).is_err());
+}
+
+#[test_support::test]
+async fn rules_act_without_a_grace_period_and_need_an_event_store() {
+    let server = DevServer::start_binary(binaries::path("raftctl"), &["--expire=jobs/=1s"]).unwrap();
+    let index = http(&server).append("jobs/1", "resize").await;
+    wait_until_expired(&http(&server), index).await;
+    raftctl(&["dev", "--expire=a=1s", "--expire=ab=1s"])
+        .await
+        .expect(2, &["overlap"]);
+    raftctl(&["demo", "--expire=jobs/=1s"])
+        .await
+        .expect(2, &["--event-store"]);
 }
 
 fn http(server: &DevServer) -> TestHttpClient {

@@ -29,6 +29,7 @@ mod disk_use;
 mod diverged;
 mod erasure;
 mod execution_on_leader;
+mod expired_reads;
 mod explain;
 mod failing_snapshots;
 mod failover;

@@ -1,4 +1,4 @@
-//! The property: no RPC and no route returns erased data.
+//! The property: no RPC and no route returns erased or expired data.
 //!
 //! The test goes through the table of all RPCs and routes, and fails at one that it does not know. The same calls before the erasure show
 //! that the search finds the secret, and fill the caches.
@@ -24,6 +24,7 @@ use super::{
     wait_until_done,
 };
 use crate::consumers::ConsumerHttpClient;
+use crate::expired_reads::wait_until_expired;
 use crate::http_api::client::{StreamingHttpResponse, TestHttpClient};
 
 /// The data that these calls return before the erasure.
@@ -103,7 +104,74 @@ const FILLER_BYTES: usize = 300 << 10;
 #[test_support::test]
 async fn no_rpc_and_no_route_returns_erased_data() {
     let cluster = TestCluster::start(erasable(2)).await;
-    let first = append_other(&cluster).await;
+    let (index, _followers) = Box::pin(reveal_secret(&cluster)).await;
+    let http = TestHttpClient::at(cluster.address(1));
+    let erasure = erase(&cluster, &[]).await;
+    cluster.wait_until_executed(erasure).await;
+    for (call, response) in all_responses(&cluster, index, SecretState::Erased(erasure)).await {
+        assert!(
+            STORED.contains(&call) || !response.contains(SECRET),
+            "{call}: {response}"
+        );
+    }
+    wait_until_done(&cluster).await;
+    for (call, response) in all_responses(&cluster, index, SecretState::Erased(erasure)).await {
+        assert!(!response.contains(SECRET), "{call}: {response}");
+    }
+    let tombstone = http
+        .get(&format!("/v1/operations?subject={SUBJECT}"))
+        .await
+        .lines()
+        .remove(0);
+    assert!(
+        tombstone["erased"] == true && tombstone["data"] == "erased",
+        "{tombstone}"
+    );
+}
+
+#[test_support::test]
+async fn no_rpc_and_no_route_returns_expired_data() {
+    let rule = format!("--expire={SUBJECT}=1s");
+    let cluster = TestCluster::start(erasable(2).with_node_flags(&[&rule, "--expire-grace=0s"])).await;
+    let http = TestHttpClient::at(cluster.address(1));
+    ConsumerHttpClient::new(&http, "brake")
+        .create(json!({"start": "first"}))
+        .await;
+    let (index, _followers) = Box::pin(reveal_secret(&cluster)).await;
+
+    let warm = ConsumerHttpClient::new(&http, WARM);
+    assert!(warm.end(&warm.lease("max=1").await, json!({})).await);
+    ConsumerHttpClient::new(&http, PARKED)
+        .request("POST /drop", json!({"indexes": [index]}))
+        .await
+        .json(200);
+    for name in ["brake", "redelivered", "spare"] {
+        ConsumerHttpClient::new(&http, name)
+            .request("DELETE", Value::Null)
+            .await;
+    }
+    for at in cluster.addresses() {
+        wait_until_expired(&TestHttpClient::at(at), index).await;
+    }
+    let responses = all_responses(&cluster, index, SecretState::Expired).await;
+    let revealing: Vec<_> = responses
+        .iter()
+        .filter(|(_, text)| text.contains(SECRET))
+        .collect();
+    assert!(revealing.is_empty(), "{revealing:#?}");
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SecretState {
+    Readable,
+    /// With the index of the erasure.
+    Erased(u64),
+    Expired,
+}
+
+/// Appends the secret, and gets it into all caches. Returns its index, and the clients that keep the caches alive.
+async fn reveal_secret(cluster: &TestCluster) -> (u64, Vec<ErasureTestWatchClient>) {
+    let first = append_other(cluster).await;
     // Tails and feeds exist only while several clients follow the log.
     let mut followers = Vec::new();
     for at in cluster.addresses().repeat(2) {
@@ -118,7 +186,7 @@ async fn no_rpc_and_no_route_returns_erased_data() {
             follower.read_through(filler).await;
         }
     }
-    let index = append(&cluster, secret_request("key")).await;
+    let index = append(cluster, secret_request("key")).await;
     for follower in &mut followers {
         assert!(
             follower
@@ -131,10 +199,10 @@ async fn no_rpc_and_no_route_returns_erased_data() {
     let settings = json!({"start": "first", "order": "log", "subjects": [SUBJECT, OTHER]});
     let warm = ConsumerHttpClient::new(&http, WARM).create(settings).await;
     assert!(warm.end(&warm.lease("max=1").await, json!({})).await);
-    park(&cluster, PARKED, SUBJECT, ERROR).await;
-    append_other(&cluster).await;
+    park(cluster, PARKED, SUBJECT, ERROR).await;
+    append_other(cluster).await;
 
-    let before = all_responses(&cluster, index, None).await;
+    let before = all_responses(cluster, index, SecretState::Readable).await;
     for (call, texts) in REVEALING {
         for text in *texts {
             assert!(
@@ -144,34 +212,14 @@ async fn no_rpc_and_no_route_returns_erased_data() {
             );
         }
     }
-    let erasure = erase(&cluster, &[]).await;
-    cluster.wait_until_executed(erasure).await;
-    for (call, response) in all_responses(&cluster, index, Some(erasure)).await {
-        assert!(
-            STORED.contains(&call) || !response.contains(SECRET),
-            "{call}: {response}"
-        );
-    }
-    wait_until_done(&cluster).await;
-    for (call, response) in all_responses(&cluster, index, Some(erasure)).await {
-        assert!(!response.contains(SECRET), "{call}: {response}");
-    }
-    let tombstone = http
-        .get(&format!("/v1/operations?subject={SUBJECT}"))
-        .await
-        .lines()
-        .remove(0);
-    assert!(
-        tombstone["erased"] == true && tombstone["data"] == "erased",
-        "{tombstone}"
-    );
+    (index, followers)
 }
 
 /// The responses of all members, by RPC and by route.
 async fn all_responses(
     cluster: &TestCluster,
     index: u64,
-    erasure: Option<u64>,
+    state: SecretState,
 ) -> BTreeMap<&'static str, String> {
     let mut responses = BTreeMap::<_, String>::new();
     for node in cluster.numbers() {
@@ -188,7 +236,7 @@ async fn all_responses(
                 ..Default::default()
             },
             index,
-            erasure,
+            state,
         };
         for row in TABLE {
             if !WITHOUT_DATA.contains(&row.rpc) {
@@ -215,13 +263,19 @@ impl ErasureTestWatchClient {
     async fn open(at: ServiceAddress, from_index: u64) -> Self {
         let request = v1::WatchRequest {
             from_index,
+            skip_expired: true,
             ..Default::default()
         };
         let watch = api::operation_log(at).watch(request).await.unwrap().into_inner();
         let http = TestHttpClient::at(at);
-        let all = http.events(&format!("from={from_index}"), None).await;
+        let all = http
+            .events(&format!("from={from_index}&skip_expired=true"), None)
+            .await;
         let filtered = http
-            .events(&format!("from={from_index}&prefix=customers/"), None)
+            .events(
+                &format!("from={from_index}&skip_expired=true&prefix=customers/"),
+                None,
+            )
             .await;
         Self {
             watch,
@@ -229,7 +283,7 @@ impl ErasureTestWatchClient {
         }
     }
 
-    /// The operation with this index, as each stream has it.
+    /// The first operation from this index on, as each stream has it.
     async fn read_through(&mut self, index: u64) -> Vec<String> {
         let mut texts = Vec::new();
         while texts.is_empty() {
@@ -240,16 +294,17 @@ impl ErasureTestWatchClient {
             texts.extend(
                 operations
                     .iter()
-                    .find(|it| it.index == index)
+                    .find(|it| it.index >= index)
                     .map(|it| format!("{it:?}")),
             );
         }
         for events in &mut self.events {
-            events
-                .until(&format!("\"index\":{index},"))
-                .await
-                .unwrap()
-                .unwrap();
+            loop {
+                events.until("\"index\":").await.unwrap().unwrap();
+                if events.until(",").await.unwrap().unwrap().parse::<u64>().unwrap() >= index {
+                    break;
+                }
+            }
             texts.push(events.message().await);
         }
         texts
@@ -292,7 +347,7 @@ struct ErasureVerificationClient {
     header: v1::Header,
     /// The operation with the secret.
     index: u64,
-    erasure: Option<u64>,
+    state: SecretState,
 }
 
 impl ErasureVerificationClient {
@@ -316,9 +371,18 @@ impl ErasureVerificationClient {
             "Operations/GetStatus"
             | "OperationLog/GetLogStatus"
             | "Consumers/ListConsumers"
-            | "Cluster/ExportConsumers"
             | "Erasures/GetErasure" => rpc(self.node, name, ()).await,
+            "Cluster/ExportConsumers" => {
+                let request = v1::ExportConsumersRequest {
+                    feature_level_max: self.header.feature_level,
+                    ..Default::default()
+                };
+                rpc(self.node, name, request).await
+            }
             "Operations/Append" => rpc(self.node, name, secret_request("key")).await,
+            "Operations/Query" if self.state == SecretState::Expired => {
+                rpc_or_rejection(self.node, name, query).await
+            }
             "Operations/Query" => rpc(self.node, name, query).await,
             "Raft/ForwardQuery" => {
                 let request = v1::ForwardQueryRequest {
@@ -430,6 +494,7 @@ impl ErasureVerificationClient {
                 v1::ReadRequest {
                     from_index: self.index,
                     allow_stale: true,
+                    skip_expired: true,
                     ..Default::default()
                 },
                 v1::ReadRequest {
@@ -545,7 +610,7 @@ impl ErasureVerificationClient {
                     json!({"specversion": "1.0", "id": "1", "source": "s", "type": "t", "subject": "s"}),
                 )
             }
-            "GET /v1/operations" => (format!("?from={index}"), Value::Null),
+            "GET /v1/operations" => (format!("?from={index}&skip_expired=true"), Value::Null),
             "GET /v1/subjects" => (format!("?data=true&prefix={SUBJECT}"), Value::Null),
             "GET /v1/consumers" => (format!("?subject={SUBJECT}"), Value::Null),
             "POST /v1/query" => (String::new(), json!(index)),
@@ -580,12 +645,15 @@ impl ErasureVerificationClient {
                     },
                 )
             }
-            "POST /v1/erasures" | "GET /v1/erasures/{index}" if self.erasure.is_none() => {
+            "POST /v1/erasures" if !matches!(self.state, SecretState::Erased(_)) => {
                 return String::new();
             }
             "POST /v1/erasures" => (String::new(), json!({"subjects": [SUBJECT], "through": index})),
             "GET /v1/erasures/{index}" => {
-                index = self.erasure.unwrap();
+                let SecretState::Erased(erasure) = self.state else {
+                    return String::new();
+                };
+                index = erasure;
                 (String::new(), Value::Null)
             }
             "GET /"
@@ -609,7 +677,8 @@ impl ErasureVerificationClient {
         };
         let response = http.request(&line, &headers, body).await;
         assert!(
-            [200, 204, 409, 412].contains(&response.status),
+            [200, 204, 409, 412].contains(&response.status)
+                || ([404, 410].contains(&response.status) && self.state == SecretState::Expired),
             "{line}: {response:?}"
         );
         format!("{response:?}")

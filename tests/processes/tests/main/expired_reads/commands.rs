@@ -1,0 +1,104 @@
+//! The commands of raftctl that read.
+
+use std::path::Path;
+
+use processes::binaries;
+use processes::process::{self, FinishedProcess};
+use processes::wait::eventually;
+use serde_json::Value;
+
+use super::ExpiredJobsFixture;
+
+async fn run(log: &ExpiredJobsFixture, raftctl: &Path, line: &str) -> FinishedProcess {
+    let words: Vec<_> = line.split(' ').collect();
+    process::run(raftctl, &log.cluster.with_addresses(&words), b"").await
+}
+
+async fn check_any_version(log: &ExpiredJobsFixture, raftctl: &Path) {
+    let token = &log.inside.resume_token;
+    let inside = log.inside.index;
+    for (line, code, words) in [
+        ("watch --prefix=orders/".to_owned(), 0, &["placed", "paid"][..]),
+        (format!("watch --prefix=orders/ --resume={token}"), 0, &["paid"]),
+        (format!("get {}", log.orders[0]), 0, &["placed"]),
+        ("watch --prefix=jobs/".to_owned(), 0, &["waiting"]),
+        ("watch --prefix=jobs/ --last=9".to_owned(), 0, &["waiting"]),
+        ("subjects".to_owned(), 0, &["jobs/held"]),
+        ("verify".to_owned(), 0, &[]),
+        (
+            format!("watch --prefix=jobs/ --resume={token} --timeout=2s"),
+            1,
+            &["expired"],
+        ),
+        (format!("get {inside} --timeout=2s"), 1, &["expired"]),
+        (
+            format!("submit --subject=jobs/b --unchanged-since={inside} x"),
+            3,
+            &["expired"],
+        ),
+        (
+            format!("consumer add late --prefix=jobs/ --start={inside}"),
+            3,
+            &["expired"],
+        ),
+    ] {
+        eprintln!("raftctl {line}");
+        let text = run(log, raftctl, &line).await.expect(code, words).text();
+        assert!(
+            !text.contains("jobs/a") && !text.contains("gone"),
+            "{line}: {text}"
+        );
+    }
+}
+
+pub(super) async fn check_released(log: &ExpiredJobsFixture, raftctl: &Path) {
+    check_any_version(log, raftctl).await;
+    let replay = run(log, raftctl, "watch --timeout=2s").await;
+    assert_eq!(replay.expect(1, &["expired"]).text(), "");
+}
+
+pub(super) async fn check_current(log: &ExpiredJobsFixture) {
+    let raftctl = binaries::path("raftctl");
+    check_any_version(log, raftctl).await;
+    let run = async |line: &str| run(log, raftctl, line).await;
+    let note = format!("skipping expired operations through index {}", log.cutoff);
+    run("watch")
+        .await
+        .expect(0, &["placed", "paid", "waiting", &note]);
+    run("watch --skip-expired=false")
+        .await
+        .expect(1, &["--skip-expired"]);
+    run(&format!(
+        "watch --skip-expired --resume={}",
+        log.inside.resume_token
+    ))
+    .await
+    .expect(0, &["paid", &note]);
+    let kept = run("watch --from=2 -o json").await.text().lines().count();
+    run(&format!("watch --last={kept}")).await.expect(0, &["placed"]);
+    for line in [
+        format!("explain {}", log.cutoff),
+        "explain --subject=jobs/a".to_owned(),
+    ] {
+        let text = run(&line).await.text();
+        assert!(text.lines().next().unwrap().contains("expired"), "{text}");
+    }
+    eventually("the status of the rule", async || {
+        let status: Value = serde_json::from_slice(&run("expiry status -o json").await.stdout).unwrap();
+        let rule = &status["rules"][0];
+        let is_complete = rule["expired_operations"] == 3 && rule["held_back_by"]["index"] == log.held;
+        is_complete.then_some(()).ok_or(status.to_string())
+    })
+    .await;
+    run("expiry status")
+        .await
+        .expect(0, &["jobs/=1s", "Consumer worker", "jobs/held"]);
+    let lines = b"{\"data\":\"plain\"}\n{\"subject\":\"jobs/c\",\"data\":\"new\"}\n";
+    log.cluster
+        .raftctl_with(&["import", "-"], lines)
+        .await
+        .expect(0, &[]);
+    run("submit --subject=jobs/a --unchanged-since=0 again")
+        .await
+        .expect(0, &[]);
+}

@@ -1,0 +1,159 @@
+//! The responses that readers, conditions and consumers get where operations have expired.
+
+mod commands;
+mod grpc;
+mod http;
+mod sdks;
+
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::drivers::BuiltSdkTestDriver;
+use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::wait::eventually;
+use raftlog_proto::v1::{LoggedOperation, WatchRequest};
+use serde_json::json;
+
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
+
+const ORIGIN: &str = "http://shop.example";
+
+/// A log with an order, three expired jobs, another order, and a job that a consumer has not finished.
+struct ExpiredJobsFixture {
+    cluster: TestCluster,
+    http: TestHttpClient,
+    orders: [u64; 2],
+    /// The second expired job, as a watch has returned it before.
+    inside: LoggedOperation,
+    cutoff: u64,
+    held: u64,
+}
+
+/// The pass rewrites only chunks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExpiredJobStorage {
+    Segment,
+    Chunk,
+}
+
+impl ExpiredJobsFixture {
+    async fn start(storage: ExpiredJobStorage) -> Self {
+        let flags = [
+            "--retain-all",
+            "--allow-erasure",
+            "--expire=jobs/=1s",
+            "--expire-grace=0s",
+            "--cors-origin",
+            ORIGIN,
+        ];
+        let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+        options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+        let cluster = TestCluster::start(options).await;
+        let http = TestHttpClient::at(cluster.address(1));
+        http.events("subject=$expire", None).await.operation().await;
+        let settings = json!({"start": "first", "order": "log", "prefixes": ["jobs/"]});
+        let worker = ConsumerHttpClient::new(&http, "worker").create(settings).await;
+        let placed = http.append("orders/1", "placed").await;
+        for subject in ["jobs/a", "jobs/a", "jobs/b"] {
+            http.append(subject, "gone").await;
+        }
+        let paid = http.append("orders/1", "paid").await;
+        if storage == ExpiredJobStorage::Chunk {
+            // An erasure has the replicator seal its log.
+            http.append("scrap", "x").await;
+            cluster
+                .raftctl(&["erase", "--subject=scrap", "--yes"])
+                .await
+                .expect(0, &[]);
+            cluster
+                .raftctl(&["erase", "status", "--wait"])
+                .await
+                .expect(0, &[]);
+        }
+        let held = http.append("jobs/held", "waiting").await;
+        let request = WatchRequest {
+            from_index: placed + 2,
+            ..Default::default()
+        };
+        let inside = grpc::watch(&cluster, request).await.unwrap().operations.remove(0);
+        for _ in 0..3 {
+            assert!(worker.end(&worker.lease("max=1").await, json!({})).await);
+        }
+        let cutoff = paid - 1;
+        wait_until_expired(&http, cutoff).await;
+        Self {
+            cluster,
+            http,
+            orders: [placed, paid],
+            inside,
+            cutoff,
+            held,
+        }
+    }
+
+    async fn wait_for_hole(&self) {
+        eventually("a token whose hash cannot be checked", async || {
+            let resumed = grpc::watch(&self.cluster, self.orders_after_wrong_hash()).await;
+            resumed.map_err(|status| status.to_string())
+        })
+        .await;
+    }
+
+    fn orders_after_wrong_hash(&self) -> WatchRequest {
+        let hash = format!("{:016x}", self.inside.running_hash);
+        WatchRequest {
+            resume_token: self.inside.resume_token.replace(&hash, &"0".repeat(16)),
+            subjects: vec!["orders/1".to_owned()],
+            ..Default::default()
+        }
+    }
+
+    fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.cluster.port(1))
+    }
+}
+
+pub(crate) async fn wait_until_expired(http: &TestHttpClient, index: u64) {
+    eventually("an operation to expire", async || {
+        let response = http.get(&format!("/v1/operations/{index}")).await;
+        (response.status == 410)
+            .then_some(())
+            .ok_or(format!("{response:?}"))
+    })
+    .await;
+}
+
+#[test_support::test]
+async fn readers_get_nothing_expired_before_the_pass() {
+    let log = ExpiredJobsFixture::start(ExpiredJobStorage::Segment).await;
+    assert!(
+        grpc::watch(&log.cluster, log.orders_after_wrong_hash())
+            .await
+            .is_err()
+    );
+    Box::pin(grpc::check(&log)).await;
+    Box::pin(http::check(&log)).await;
+}
+
+#[test_support::test]
+async fn readers_get_the_same_from_a_hole() {
+    let log = ExpiredJobsFixture::start(ExpiredJobStorage::Chunk).await;
+    log.wait_for_hole().await;
+    Box::pin(grpc::check(&log)).await;
+    Box::pin(http::check(&log)).await;
+    Box::pin(commands::check_current(&log)).await;
+}
+
+#[test_support::test]
+async fn current_and_released_clients_miss_nothing_that_is_kept() {
+    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
+    let sources = tempfile::tempdir().unwrap();
+    let mut drivers = BuiltSdkTestDriver::of_release(ReleasedVersion::V0_4, sources.path());
+    drivers.extend(BuiltSdkTestDriver::of_all_sdks());
+    let log = ExpiredJobsFixture::start(ExpiredJobStorage::Chunk).await;
+    log.wait_for_hole().await;
+    Box::pin(commands::check_released(&log, &released.path("raftctl"))).await;
+    for (number, driver) in drivers.into_iter().enumerate() {
+        eprintln!("{driver:?}");
+        Box::pin(sdks::check(&log, &driver.start(&[log.address()]), number)).await;
+    }
+}
