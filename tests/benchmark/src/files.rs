@@ -21,7 +21,7 @@ use crate::{
 const BLOCK_BYTES: u64 = 512;
 
 /// The files below a directory. A server may remove files meanwhile, so errors are ignored.
-fn files_below(directory: &Path) -> impl Iterator<Item = DirEntry> {
+pub(crate) fn files_below(directory: &Path) -> impl Iterator<Item = DirEntry> {
     WalkDir::new(directory)
         .into_iter()
         .flatten()
@@ -97,6 +97,10 @@ impl ChunkFileListing {
         self.0
             .retain(|(first, last), _| first <= indexes.end() && last >= indexes.start());
         self
+    }
+
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        self.0.keys().map(|(_, last)| *last).max()
     }
 
     pub(crate) fn count(&self) -> f64 {

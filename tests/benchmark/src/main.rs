@@ -29,7 +29,7 @@ use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
 use crate::cases::{
-    commands, consumers, delivery, events, failover, history, import, outputs, speed, storage, stuck,
+    commands, consumers, delivery, events, expiry, failover, history, import, outputs, speed, storage, stuck,
     subjects, timeouts,
 };
 
@@ -45,6 +45,8 @@ enum BenchCommand {
     History(history::HistoryBenchArgs),
     /// The disk space of JSON orders with --retain-all, and the cost of writing, reading, copying and restoring them
     Storage(storage::StorageBenchArgs),
+    /// Disk space, memory, commits and reads of a member whose jobs expire, next to one that keeps them
+    Expiry(expiry::ExpiryBenchArgs),
     /// How a page of the list of subjects depends on the number of subjects and of their operations
     Subjects(subjects::SubjectListBenchArgs),
     /// The rate of raftctl import next to that of the Rust SDK, and its memory
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         BenchCommand::Speed(flags) => until_interrupted(speed::run(&flags)),
         BenchCommand::History(flags) => until_interrupted(history::run(&flags)),
         BenchCommand::Storage(flags) => until_interrupted(storage::run(&flags)),
+        BenchCommand::Expiry(flags) => until_interrupted(expiry::run(&flags)),
         BenchCommand::Subjects(flags) => until_interrupted(subjects::run(&flags)),
         BenchCommand::Import(flags) => until_interrupted(import::run(&flags)),
         BenchCommand::Events(flags) => until_interrupted(events::run(&flags)),

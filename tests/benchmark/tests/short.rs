@@ -274,6 +274,12 @@ async fn storage_reports_the_cost_of_erasures() {
 }
 
 #[test_support::test]
+async fn expiry_compares_with_a_member_without_a_rule() {
+    let rows = ["expiring / keeping | operations/s", "expiring | files at age 10"];
+    expect_rows("expiry --age 1s", &rows).await;
+}
+
+#[test_support::test]
 async fn subjects_compares_pages() {
     let rows = [
         "11000 subjects / 10000 subjects | ms for a page",

@@ -4,6 +4,7 @@ pub(crate) mod commands;
 pub(crate) mod consumers;
 pub(crate) mod delivery;
 pub(crate) mod events;
+pub(crate) mod expiry;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod import;
