@@ -16,8 +16,13 @@ pub trait WalRecord: Clone {
     /// Why bytes are not such a record: a phrase such as `unknown entry kind 9`.
     type Error: Debug + Into<WalContentRejection>;
 
-    /// Its index: the index of the previous record plus 1.
+    /// Its index.
     fn index(&self) -> Self::Index;
+    /// The index of the previous record plus 1. A record may span the indexes from here to its own. A read of any of them returns it, and
+    /// the log must not be truncated or compacted between them.
+    fn first_index(&self) -> Self::Index {
+        self.index()
+    }
     /// Appends its encoding, which has at most [`crate::RECORD_BYTES_MAX`] bytes.
     fn encode(&self, out: &mut Vec<u8>);
     /// An estimate of the length of its encoding, for which space is reserved.

@@ -82,7 +82,7 @@ impl<R: WalRecord> Wal<R> {
         let records = content
             .items
             .iter()
-            .filter(|item| matches!(item.change, WalItemChange::Record(_)));
+            .filter(|item| matches!(item.change, WalItemChange::Record { .. }));
         let in_records: usize = records.map(|item| item.bytes).sum();
         self.overhead_bytes += (encoded.bytes.len() - in_records) as u64;
         let map = self.maps.writing_to(at.segment);
@@ -125,8 +125,8 @@ impl<R: WalRecord> Wal<R> {
                     self.sparse_index.truncate(from);
                     self.last_batched = from.saturating_sub(1);
                 }
-                WalItemChange::Record(index) => {
-                    self.sparse_index.record(index, at);
+                WalItemChange::Record { first, index } => {
+                    self.sparse_index.record(first, at);
                     self.compaction.summaries.record(index);
                     self.last_batched = index;
                 }

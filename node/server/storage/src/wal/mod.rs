@@ -214,7 +214,7 @@ impl<R: WalRecord> Wal<R> {
             self.truncate(from.into());
         }
         for record in &append.records {
-            let index: u64 = record.index().into();
+            let index: u64 = record.first_index().into();
             let anywhere = self.is_empty() && self.compaction.through() == 0;
             assert!(
                 index == self.last_index + 1 || (anywhere && index > 0),
@@ -224,7 +224,7 @@ impl<R: WalRecord> Wal<R> {
             if self.is_empty() {
                 self.first_index = index;
             }
-            self.last_index = index;
+            self.last_index = record.index().into();
         }
         self.last_ticket += 1;
         self.queue.push(self.last_ticket, &append);

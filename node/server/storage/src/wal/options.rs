@@ -7,7 +7,7 @@ use crate::disk::SECTOR_BYTES;
 /// its session, and some reserve.
 pub const RECORD_BYTES_MAX: usize = (1 << 20) + (192 << 10);
 /// The maximum length of a state in bytes.
-pub const STATE_BYTES_MAX: usize = 64 << 10;
+pub const STATE_BYTES_MAX: usize = 112 << 10;
 /// The maximum payload of a batch in bytes; lower for small segments. An [`crate::WalAppend`] up to this length is atomic.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 

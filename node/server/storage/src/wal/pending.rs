@@ -17,7 +17,7 @@ struct UnsyncedRecordRange {
     items: Bytes,
 }
 
-/// Records are numbered from 1 in the order of appends, regardless of truncations.
+/// Records are numbered from 1 in the order of appends, regardless of truncations. A record counts once for each index that it spans.
 #[derive(Debug, Default)]
 pub(super) struct UnsyncedRecords {
     /// Ascending by both index and number.
@@ -78,7 +78,9 @@ impl UnsyncedRecords {
                 let from = first.max(run.first_index);
                 let through = last.min(run.end() - 1);
                 let records = format::items(run.items.clone()).map_while(move |item| match item {
-                    Ok(WalBatchItem::Record { index, body }) if index <= through => Some((index, body)),
+                    Ok(WalBatchItem::Record { first, index, body }) if first <= through => {
+                        Some((index, body))
+                    }
                     _ => None,
                 });
                 records.filter_map(move |(index, body)| (index >= from).then_some(body))

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::api::{WalAppend, WalAppendTicket};
-use super::format::{WalRecordByteRange, put_record, put_state, put_truncate};
+use super::format::{WalRecordByteRange, put_record, put_span, put_state, put_truncate};
 use super::options::{RECORD_BYTES_MAX, STATE_BYTES_MAX};
 use super::pending::UnsyncedRecords;
 use crate::record::WalRecord;
@@ -15,7 +15,7 @@ use crate::record::WalRecord;
 pub(crate) enum WalItemChange {
     State(Bytes),
     Truncate(u64),
-    Record(u64),
+    Record { first: u64, index: u64 },
 }
 
 /// An item that is encoded for the disk.
@@ -36,7 +36,7 @@ pub(crate) struct WalBatchContent {
     /// not its end.
     pub(crate) done: Option<WalAppendTicket>,
     /// The number of the last record in this or an earlier batch; see [`WalAppendQueue::persisted`]. A number is not an index: the queue
-    /// counts its records from 1, and does not go back after a truncation.
+    /// counts the indexes of its records from 1, and does not go back after a truncation.
     pub(crate) through: u64,
 }
 
@@ -47,7 +47,12 @@ impl WalBatchContent {
             let start = end;
             end += item.bytes;
             match item.change {
-                WalItemChange::Record(index) => Some(WalRecordByteRange { index, start, end }),
+                WalItemChange::Record { first, index } => Some(WalRecordByteRange {
+                    first,
+                    index,
+                    start,
+                    end,
+                }),
                 WalItemChange::State(_) | WalItemChange::Truncate(_) => None,
             }
         })
@@ -92,12 +97,17 @@ impl WalAppendQueue {
         }
         let records_start = buffer.len();
         for record in &append.records {
-            let length = put_record(record.index().into(), &mut buffer, |out| record.encode(out));
+            let first: u64 = record.first_index().into();
+            let index: u64 = record.index().into();
+            if first < index {
+                put_span(first, &mut buffer);
+            }
+            let length = put_record(index, &mut buffer, |out| record.encode(out));
             assert!(
                 length <= RECORD_BYTES_MAX,
                 "a record has at most {RECORD_BYTES_MAX} bytes"
             );
-            added(WalItemChange::Record(record.index().into()), &buffer);
+            added(WalItemChange::Record { first, index }, &buffer);
         }
         if let Some(state) = &append.state {
             assert!(
@@ -108,10 +118,11 @@ impl WalAppendQueue {
             added(WalItemChange::State(state.clone()), &buffer);
         }
         let buffer = Bytes::from(buffer);
-        if let Some(first) = append.records.first() {
-            let count = append.records.len() as u64;
+        if let Some((first, last)) = append.records.first().zip(append.records.last()) {
+            let first: u64 = first.first_index().into();
+            let last: u64 = last.index().into();
             self.pending
-                .push(first.index().into(), count, buffer.slice(records_start..));
+                .push(first, last - first + 1, buffer.slice(records_start..));
         }
         self.waiting_bytes += buffer.len();
         self.waiting.push_back(QueuedWalAppend {
@@ -176,12 +187,8 @@ impl WalAppendQueue {
             }
             break;
         }
-        let records = taken
-            .items
-            .iter()
-            .filter(|item| matches!(item.change, WalItemChange::Record(_)))
-            .count();
-        self.batched += records as u64;
+        let indexes = taken.record_spans().map(|record| record.index - record.first + 1);
+        self.batched += indexes.sum::<u64>();
         taken.through = self.batched;
         self.waiting_bytes -= bytes;
         self.in_flight_bytes = bytes;

@@ -480,16 +480,17 @@ fn take_records<R: WalRecord>(
     payload: Bytes,
     bound: u64,
 ) -> Result<(), WalCorruptionKind> {
-    let mut here: Vec<(u64, Bytes)> = Vec::new();
+    let mut here: Vec<(u64, u64, Bytes)> = Vec::new();
     for item in format::items(payload) {
         match item? {
             WalBatchItem::State(_) => {}
-            WalBatchItem::Truncate(from) => while here.pop_if(|(index, _)| *index >= from).is_some() {},
-            WalBatchItem::Record { index, body } => here.push((index, body)),
+            WalBatchItem::Truncate(from) => while here.pop_if(|(_, index, _)| *index >= from).is_some() {},
+            WalBatchItem::Record { first, index, body } => here.push((first, index, body)),
         }
     }
-    for (index, body) in here {
-        let wanted = index == reading.next && index <= reading.last && index < bound;
+    for (first, index, body) in here {
+        let wanted =
+            (first..=index).contains(&reading.next) && reading.next <= reading.last && reading.next < bound;
         if !wanted {
             continue;
         }
@@ -499,7 +500,7 @@ fn take_records<R: WalRecord>(
         }
         reading.bytes += body.len();
         reading.records.push(decode_stored(index, body)?);
-        reading.next += 1;
+        reading.next = index.saturating_add(1);
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ pub(super) enum ReserveSegmentFileState {
     /// The log keeps no reserve.
     Disabled,
     Missing,
-    /// It is being created, or being renamed to a segment.
+    /// It is being created or renamed to a segment, or is lent to the caller.
     Changing,
     Ready(u64),
     /// The disk had no space even to rename it. The file still exists, and [`Wal::retry`] makes it ready again.
@@ -64,6 +64,23 @@ impl<R: WalRecord> Wal<R> {
     /// The bytes of records that the log can still store after [`WalEvent::Full`]; see [`super::WalOptions::reserved_bytes_max`].
     pub fn reserved_bytes(&self) -> u64 {
         self.sizes.reserved
+    }
+
+    /// Lends the space of the reserve segment to a caller that frees more with it. Returns the operation that removes the file, after which
+    /// the caller has to [end the loan](Wal::end_reserve_loan).
+    pub fn lend_reserve(&mut self) -> Option<DiskIoOp> {
+        let ReserveSegmentFileState::Ready(_) = self.reserve else {
+            return None;
+        };
+        self.reserve = ReserveSegmentFileState::Changing;
+        Some(DiskIoOp::Remove {
+            file: DataFileName::RESERVE_SEGMENT,
+        })
+    }
+
+    /// Lets the log create the reserve segment that it has lent.
+    pub fn end_reserve_loan(&mut self) {
+        self.reserve = ReserveSegmentFileState::Missing;
     }
 
     /// Creates the reserve segment, unless the disk is known to be full.

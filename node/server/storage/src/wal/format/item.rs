@@ -8,9 +8,12 @@ use crate::error::WalCorruptionKind;
 const ITEM_STATE: u8 = 1;
 const ITEM_TRUNCATE: u8 = 2;
 const ITEM_RECORD: u8 = 3;
+/// The first index of a record that spans several. That record follows as a part of this item.
+const ITEM_SPAN: u8 = 4;
 
 /// The kind, the index and the length, which precede the body of a record.
 const RECORD_HEADER_BYTES: usize = 1 + 8 + 4;
+const SPAN_BYTES: usize = 1 + 8;
 
 /// An item in the payload of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,8 +22,8 @@ pub(crate) enum WalBatchItem {
     State(Bytes),
     /// All records from this index on are removed.
     Truncate(u64),
-    /// A record.
-    Record { index: u64, body: Bytes },
+    /// A record for the indexes from `first` to `index`.
+    Record { first: u64, index: u64, body: Bytes },
 }
 
 pub(crate) fn put_state(state: &[u8], out: &mut Vec<u8>) {
@@ -32,6 +35,12 @@ pub(crate) fn put_state(state: &[u8], out: &mut Vec<u8>) {
 pub(crate) fn put_truncate(from: u64, out: &mut Vec<u8>) {
     out.put_u8(ITEM_TRUNCATE);
     out.put_u64_le(from);
+}
+
+/// Lets the next record begin at an index before its own.
+pub(crate) fn put_span(first: u64, out: &mut Vec<u8>) {
+    out.put_u8(ITEM_SPAN);
+    out.put_u64_le(first);
 }
 
 /// Appends a record. `encode` appends its body, whose length is returned.
@@ -52,6 +61,7 @@ pub(crate) fn put_record(index: u64, out: &mut Vec<u8>, encode: impl FnOnce(&mut
 /// Where a record is in the payload of its batch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WalRecordByteRange {
+    pub(crate) first: u64,
     pub(crate) index: u64,
     /// The offsets of its item.
     pub(crate) start: usize,
@@ -60,7 +70,8 @@ pub(crate) struct WalRecordByteRange {
 
 impl WalRecordByteRange {
     pub(crate) fn body_bytes(self) -> usize {
-        self.end - self.start - RECORD_HEADER_BYTES
+        let span_bytes = if self.first < self.index { SPAN_BYTES } else { 0 };
+        self.end - self.start - RECORD_HEADER_BYTES - span_bytes
     }
 }
 
@@ -71,9 +82,14 @@ pub(crate) fn record_spans(payload: Bytes) -> impl Iterator<Item = WalRecordByte
     std::iter::from_fn(move || {
         loop {
             let start = length - items.rest.len();
-            if let WalBatchItem::Record { index, .. } = items.next()?.ok()? {
+            if let WalBatchItem::Record { first, index, .. } = items.next()?.ok()? {
                 let end = length - items.rest.len();
-                return Some(WalRecordByteRange { index, start, end });
+                return Some(WalRecordByteRange {
+                    first,
+                    index,
+                    start,
+                    end,
+                });
             }
         }
     })
@@ -117,9 +133,20 @@ fn take_item(from: &mut Bytes) -> Result<WalBatchItem, WalCorruptionKind> {
             let index = from.try_get_u64_le().map_err(short)?;
             let length = from.try_get_u32_le().map_err(short)?;
             Ok(WalBatchItem::Record {
+                first: index,
                 index,
                 body: take_bytes(from, length)?,
             })
+        }
+        ITEM_SPAN => {
+            let first = from.try_get_u64_le().map_err(short)?;
+            let record = (from.first() == Some(&ITEM_RECORD)).then(|| take_item(from));
+            match record.transpose()? {
+                Some(WalBatchItem::Record { index, body, .. }) if first < index => {
+                    Ok(WalBatchItem::Record { first, index, body })
+                }
+                _ => Err(WalCorruptionKind::ItemKind(ITEM_SPAN)),
+            }
         }
         kind => Err(WalCorruptionKind::ItemKind(kind)),
     }
@@ -147,6 +174,7 @@ mod tests {
             WalBatchItem::State(Bytes::from_static(b"state")),
             WalBatchItem::Truncate(9),
             WalBatchItem::Record {
+                first: 9,
                 index: 9,
                 body: Bytes::from_static(b"body"),
             },

@@ -24,7 +24,7 @@ pub(crate) enum SegmentRecordRangeKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentRecordRange {
     pub(crate) first: u64,
-    /// At least 1. The range may contain further records, which were replaced.
+    /// The number of their indexes, at least 1. The range may contain further records, which were replaced.
     pub(crate) records: u32,
     /// The length of their bodies.
     pub(crate) body_bytes: u32,
@@ -100,7 +100,8 @@ impl SegmentOffsetIndex {
         for record in records.clone() {
             if whole.records == 0 {
                 whole.first = record.index;
-            } else if record.index != whole.next_index() {
+            }
+            if record.first != whole.next_index() || record.first < record.index {
                 return self.add_items(offset, batch, records);
             }
             whole.records += 1;
@@ -119,15 +120,19 @@ impl SegmentOffsetIndex {
             let mut last = first;
             let mut body_bytes = first.body_bytes();
             while let Some(next) = records.next_if(|next| {
-                last.index.checked_add(1) == Some(next.index) && (next.end - first.start) as u64 <= PART_BYTES
+                last.index.checked_add(1) == Some(next.first)
+                    && next.index - first.first < u64::from(u32::MAX)
+                    && (next.end - first.start) as u64 <= PART_BYTES
             }) {
                 last = next;
                 body_bytes += next.body_bytes();
             }
             let range = range_of(first.start, last.end);
             self.push(SegmentRecordRange {
-                first: first.index,
-                records: within_batch(last.index - first.index + 1),
+                first: first.first,
+                // The rest of a longer span is not mapped.
+                records: u32::try_from(last.index - first.first)
+                    .map_or(u32::MAX, |later| later.saturating_add(1)),
                 body_bytes: within_batch(body_bytes),
                 offset: offset + range.start as u64,
                 length: within_batch(range.len()),

@@ -276,22 +276,22 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
                 self.sparse_index.truncate(from);
                 WalReplayItem::Truncate(from.into())
             }
-            WalBatchItem::Record { index, body } => {
+            WalBatchItem::Record { first, index, body } => {
                 self.summaries.record(index);
                 if index <= recovery.skipped_through && index > 0 {
                     return Ok(());
                 }
-                let first = recovery.first_index == 0;
-                let begins = first && recovery.compacted_through == 0;
-                if !begins && Some(index) != recovery.last_index.checked_add(1) || index == 0 {
+                let is_first = recovery.first_index == 0;
+                let begins = is_first && recovery.compacted_through == 0;
+                if !begins && Some(first) != recovery.last_index.checked_add(1) || first == 0 {
                     let last = recovery.last_index;
                     return Err(WalCorruptionKind::RecordOutOfOrder { index, last });
                 }
-                if first {
-                    recovery.first_index = index;
+                if is_first {
+                    recovery.first_index = first;
                 }
                 recovery.last_index = index;
-                self.sparse_index.record(index, at);
+                self.sparse_index.record(first, at);
                 WalReplayItem::Record(decode_stored(index, body)?)
             }
         };
