@@ -245,6 +245,11 @@ bugs! {
     ReadBeginsAtHighestCutoff "read-begins-at-highest-cutoff"
         "a read begins after the highest cutoff of its filter, past operations that are kept",
     FullDiskSkipsChunk "full-disk-skips-chunk" "an erasure passes over a chunk whose replacement finds no space",
+    CopyWithoutCutoffs "copy-without-cutoffs" "a replicator stores copied holes, and ignores their cutoffs",
+    CutoffsForgottenAtStart "cutoffs-forgotten-at-start" "a replicator starts without its cutoffs",
+    CutoffBeforeCommit "cutoff-before-commit" "a replicator obeys a cutoff that is not committed",
+    CutoffsBeyondFork "cutoffs-beyond-fork" "a recovery keeps cutoffs above the last shared operation",
+    MergedChunksRemovedEarly "merged-chunks-removed-early" "a replicator removes a chunk before the merged chunk is on disk",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

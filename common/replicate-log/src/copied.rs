@@ -4,19 +4,22 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
+use crate::expiry::ExpiryCutoffs;
 use crate::{LogOperation, OperationDecodeError};
 
 /// Approximate limit on the [weight](LogOperation::weight) of the operations in one response to a member that copies history.
 pub const COPIED_BYTES_MAX: usize = 1 << 20;
 
 const LENGTH_BYTES: usize = size_of::<u32>();
+/// The memory of a decoded operation, beyond its record.
+const DECODED_BYTES: u64 = 152;
 
 /// Consecutive, committed operations. The default has none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CopiedOperations {
     /// The first operation.
     pub first: OperationIndex,
-    /// The last operation.
+    /// The last operation. With a hole, it may be after the range that was asked for.
     pub last: OperationIndex,
     /// The commit index of the source. All erasures up to it are applied to the operations.
     pub source_commit: OperationIndex,
@@ -24,6 +27,8 @@ pub struct CopiedOperations {
     pub more_follow: bool,
     /// The source knows that none of its chunks is from before an erasure.
     pub is_audited: bool,
+    /// The cutoffs that the holes obey; empty without holes.
+    pub cutoffs: ExpiryCutoffs,
     records: Bytes,
 }
 
@@ -49,13 +54,36 @@ impl CopiedOperations {
             records[start..][..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
         }
         Self {
-            first: operations.first().map_or(OperationIndex(0), |first| first.index),
+            first: operations
+                .first()
+                .map_or(OperationIndex(0), LogOperation::first_index),
             last: operations.last().map_or(OperationIndex(0), |last| last.index),
             source_commit,
             more_follow: false,
             is_audited: true,
+            cutoffs: ExpiryCutoffs::new(),
             records: records.into(),
         }
+    }
+
+    /// Like [`CopiedOperations::new`], for operations that may include holes. The cutoffs were read after them.
+    pub fn with_cutoffs(
+        operations: &[LogOperation],
+        source_commit: OperationIndex,
+        cutoffs: &ExpiryCutoffs,
+    ) -> Self {
+        let last_hole = operations.iter().rfind(|operation| operation.is_hole());
+        Self {
+            cutoffs: last_hole
+                .map(|hole| cutoffs.limited_to(hole.index))
+                .unwrap_or_default(),
+            ..Self::new(operations, source_commit)
+        }
+    }
+
+    /// Whether it has holes, as the source states it.
+    pub fn has_holes(&self) -> bool {
+        !self.cutoffs.is_empty()
     }
 
     /// The number of operations, as the source states it.
@@ -65,22 +93,39 @@ impl CopiedOperations {
 
     /// A little more than the [weight](LogOperation::weight) of the operations.
     pub fn weight(&self) -> u64 {
-        let fixed = self.count().saturating_mul(size_of::<LogOperation>() as u64);
+        let records = if self.has_holes() {
+            self.split_records().count() as u64
+        } else {
+            self.count()
+        };
+        let fixed = records.saturating_mul(DECODED_BYTES);
         fixed.saturating_add(self.records.len() as u64)
     }
 
     /// Decodes the operations, which share one buffer.
     pub fn unpack(&self) -> Result<Vec<LogOperation>, OperationDecodeError> {
-        let mut rest = self.records.clone();
+        let mut records = self.split_records();
         let mut operations = Vec::new();
-        for _ in 0..self.count() {
-            let length = rest.try_get_u32_le().map_or(usize::MAX, |length| length as usize);
-            if length > rest.len() {
-                return Err(OperationDecodeError::Truncated);
+        let mut missing = self.count();
+        let highest_cutoff = self.cutoffs.highest();
+        while missing > 0 {
+            let operation = LogOperation::decode(records.next().ok_or(OperationDecodeError::Truncated)?)?;
+            if operation.is_hole() && operation.index > highest_cutoff {
+                return Err(OperationDecodeError::Hole(operation.index));
             }
-            operations.push(LogOperation::decode(rest.split_to(length))?);
+            missing = missing.saturating_sub(operation.expired_operations.max(1));
+            operations.push(operation);
         }
         Ok(operations)
+    }
+
+    /// The records, up to the first that is cut short.
+    fn split_records(&self) -> impl Iterator<Item = Bytes> {
+        let mut rest = self.records.clone();
+        std::iter::from_fn(move || {
+            let length = rest.try_get_u32_le().ok()? as usize;
+            (length <= rest.len()).then(|| rest.split_to(length))
+        })
     }
 }
 
@@ -91,6 +136,11 @@ impl From<CopiedOperations> for v1::CopiedOperations {
             last_index: copied.last.0,
             source_commit_index: copied.source_commit.0,
             audited: copied.is_audited,
+            cutoffs: copied
+                .cutoffs
+                .iter()
+                .map(|(prefix, cutoff)| (prefix.to_owned(), cutoff.0))
+                .collect(),
             more_follow: copied.more_follow,
             records: copied.records,
         }
@@ -104,6 +154,11 @@ impl From<v1::CopiedOperations> for CopiedOperations {
             last: OperationIndex(copied.last_index),
             source_commit: OperationIndex(copied.source_commit_index),
             is_audited: copied.audited,
+            cutoffs: copied
+                .cutoffs
+                .into_iter()
+                .map(|(prefix, cutoff)| (prefix, OperationIndex(cutoff)))
+                .collect(),
             more_follow: copied.more_follow,
             records: copied.records,
         }

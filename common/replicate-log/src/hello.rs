@@ -5,7 +5,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 
-use crate::MalformedReplicationMessage;
+use crate::{MalformedReplicationMessage, OperationPosition};
 
 /// The protocol version of nodes of this release.
 pub const PROTOCOL_VERSION: u32 = 2;
@@ -23,6 +23,8 @@ pub struct NodeHandshake {
     pub parent: Option<RecoverySourceCluster>,
     /// [`PROTOCOL_VERSION`] of the node.
     pub protocol_version: u32,
+    /// With a parent: the position before the log of the node, if that is known.
+    pub log_start: Option<OperationPosition>,
 }
 
 impl NodeHandshake {
@@ -44,6 +46,7 @@ impl NodeHandshake {
             node: self.node,
             parent: self.parent.map(parent_to_wire),
             protocol_version: self.protocol_version,
+            log_start: self.log_start.map(Into::into),
         };
         ReplicateLogRequest {
             message: Some(Message::Hello(hello)),
@@ -64,6 +67,7 @@ impl NodeHandshake {
                 node: hello.node,
                 parent: hello.parent.and_then(parent_from_wire),
                 protocol_version: hello.protocol_version,
+                log_start: hello.log_start.map(Into::into),
             }),
             _ => Err(MalformedReplicationMessage(
                 "hello lacks the cluster, the member or the node: only a node of a formed cluster calls its replicator",
@@ -106,6 +110,7 @@ mod tests {
             node: 1,
             parent,
             protocol_version: PROTOCOL_VERSION,
+            log_start: parent.map(|_| OperationPosition::default()),
         }
     }
 

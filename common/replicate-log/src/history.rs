@@ -47,6 +47,13 @@ pub struct ChunkRange {
     pub last: OperationIndex,
 }
 
+impl ChunkRange {
+    /// Whether it has all operations of the other range.
+    pub fn covers(self, other: Self) -> bool {
+        self.first <= other.first && other.last <= self.last
+    }
+}
+
 impl From<RetainedHistory> for v1::KeptHistory {
     fn from(history: RetainedHistory) -> Self {
         Self {

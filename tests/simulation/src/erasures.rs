@@ -92,6 +92,7 @@ impl ErasureChecker {
             data: "erased".into(),
             attributes,
             is_erased: true,
+            expired_operations: 0,
         };
         check_invariant(*tombstone == expected, UNCHANGED, || {
             format!("a replicator has {tombstone:?} instead of {expected:?}")

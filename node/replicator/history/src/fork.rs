@@ -8,7 +8,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::{DataFileName, DiskBackend, FileSystemDiskBackend, quarantine};
 
 use crate::{HistoryForkPoint, RecoveryReexecutionPolicy, TruncateAtForkOutcome, keep_shared, subjects};
@@ -22,9 +23,18 @@ struct HistoryForkMarkerFile {
 impl HistoryForkMarkerFile {
     fn name(&self) -> String {
         let Self { from, fork } = self;
+        let start = fork.node_log_start.map(|start| {
+            format!(
+                "-{:x}-{:x}-{:x}-{:x}",
+                start.index.0, start.term.0, start.running_hash, start.attributes_hash
+            )
+        });
         format!(
-            "fork-{from}-{}-{:016x}-{:016x}",
-            fork.cluster, fork.index.0, fork.running_hash
+            "fork-{from}-{}-{:016x}-{:016x}{}",
+            fork.cluster,
+            fork.index.0,
+            fork.running_hash,
+            start.unwrap_or_default()
         )
     }
 
@@ -37,6 +47,14 @@ impl HistoryForkMarkerFile {
                 cluster: ClusterId::new(next()?)?,
                 index: OperationIndex(next()?),
                 running_hash: next()?,
+                node_log_start: next().and_then(|index| {
+                    Some(OperationPosition {
+                        index: OperationIndex(index),
+                        term: Term(next()?),
+                        running_hash: next()?,
+                        attributes_hash: next()?,
+                    })
+                }),
             },
         };
         (marker.name() == name).then_some(marker)

@@ -26,6 +26,7 @@ pub use log::compression::{ChunkCompressionJob, ChunkCompressionResult};
 pub use log::durable_state::{ReplicatorDurableState, SealedHistoryState};
 pub use log::erasure::audit::ErasureAuditStatus;
 pub use log::erasure::search::ErasureChunkSearch;
+pub use log::expiry::ExpiryProgress;
 pub use log::identity::{ReplicatorNodeBinding, STORE_IDENTITY};
 pub use log::offline::{
     HistoryDirectoryWriter, HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError,

@@ -1,6 +1,7 @@
 //! Routes events to the parts of the replicator, and coordinates those parts.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -12,11 +13,13 @@ use raftlog_history::{
     DiskReadPurpose, LogStorageNotice, ReplicatorDurableState, ReplicatorLog, ReplicatorLogDiskEvent,
     ReplicatorNodeBinding, STORE_IDENTITY,
 };
+use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{
-    ErasureProgress, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
-    ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
+    CopiedOperations, ErasureProgress, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition,
+    ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 use raftlog_storage::{DiskBackend, StorageOpenError};
 
@@ -219,6 +222,16 @@ impl ReplicatorCore {
         self.log.erasure_progress()
     }
 
+    /// The cutoffs of this member.
+    pub fn cutoffs(&self) -> &Arc<ExpiryCutoffs> {
+        self.log.expiry().cutoffs()
+    }
+
+    /// See [`ReplicatorLog::durable_cutoffs`].
+    pub fn durable_cutoffs(&self) -> &Arc<ExpiryCutoffs> {
+        self.log.durable_cutoffs()
+    }
+
     /// See [`ReplicatorLog::is_listing_chunks`].
     pub fn is_listing_chunks(&self) -> bool {
         self.log.is_listing_chunks()
@@ -330,6 +343,8 @@ impl ReplicatorCore {
             audit: self.log.audit_status(),
             scrubs: self.log.scrubs(),
             chunks_to_erase: self.log.chunks_to_erase(),
+            expiry: Arc::clone(self.log.expiry()),
+            chunks_to_expire: self.log.chunks_to_expire(),
             history: self.log.kept_history(),
             wal_segments: wal.segments(),
             unverified_bytes: self.log.unverified_bytes(),
@@ -399,6 +414,11 @@ impl ReplicatorCore {
         self.execution
             .fetch_outputs(self.log.commit().index, &mut self.effects);
         self.execute_more();
+        if let Some(index) = self.execution.needed_expired_operation() {
+            return self.end(ReplicatorCoreEffect::Fatal(format!(
+                "the executor {} needs operation {index}, which has expired: start this replicator with --executor none",
+self.config.execution.executor)));
+        }
         self.install_when_idle();
         // Execution does not affect readiness, even if operations are held back for the executor.
         if self.waits_for_executor() {
@@ -493,6 +513,7 @@ impl ReplicatorCore {
             cluster: self.pairing.cluster(),
             connected: self.link.peer().map(|(cluster, _)| cluster),
             commit: self.log.commit(),
+            has_cutoffs: !self.cutoffs().is_empty(),
             seals_history: self.log.durable_state().sealed.is_some(),
         };
         if let Some(quarantine) = admission.quarantine(hello) {
@@ -585,19 +606,7 @@ impl ReplicatorCore {
             | ToReplicator::Consumers(_)
             | ToReplicator::RejectOldArchivers => {}
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
-            ToReplicator::Copied(copied) => {
-                let operations = copied
-                    .unpack()
-                    .map_err(|why| FeedRejection::Protocol(why.into()))?;
-                // Readers see what is committed, so the start of a submission waits for its rest.
-                let last_whole = operations
-                    .iter()
-                    .rfind(|it| it.ends_submission() || !copied.more_follow);
-                let commit = last_whole.map_or(committed, |operation| operation.index);
-                self.log.note_source(copied.erasures_applied_through());
-                let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
-                self.commit_to(commit.min(agreed));
-            }
+            ToReplicator::Copied(copied) => self.append_copied(&copied)?,
             ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),
             ToReplicator::Restore { offset, data } => self.restore_chunk(offset, &data)?,
@@ -607,6 +616,37 @@ impl ReplicatorCore {
                     .covered_by_snapshots(index, self.log.knows_attributes());
             }
         }
+        Ok(())
+    }
+
+    fn append_copied(&mut self, copied: &CopiedOperations) -> Result<(), FeedRejection> {
+        let committed = self.log.commit().index;
+        let mut operations = copied
+            .unpack()
+            .map_err(|why| FeedRejection::Protocol(why.into()))?;
+        if copied.first <= committed && committed <= self.cutoffs().highest() {
+            // The previous response has ended with a hole that reaches into this one.
+            operations.retain(|operation| operation.index > committed);
+            if let Some(first) = operations.first_mut() {
+                first.trim_hole_before(committed + 1);
+            }
+        }
+        // Readers see what is committed, so the start of a submission waits for its rest. A hole does not wait, because it has to reach
+        // the disk together with its cutoffs.
+        let last_whole = operations
+            .iter()
+            .rfind(|it| it.ends_submission() || it.is_hole() || !copied.more_follow);
+        let commit = last_whole.map_or(committed, |operation| operation.index);
+        self.log.note_source(copied.erasures_applied_through());
+        let agreed = self
+            .link
+            .feed(operations, &self.config, &mut self.log, &mut self.effects);
+        if agreed.is_err() && copied.has_holes() {
+            self.log.truncate(committed + 1, &mut self.effects);
+        }
+        self.commit_to(commit.min(agreed?));
+        plant!(CopyWithoutCutoffs, return Ok(()));
+        self.log.raise_cutoffs(&copied.cutoffs);
         Ok(())
     }
 

@@ -1,8 +1,10 @@
 //! The status of the replicator, for readiness, `/status` and metrics.
 
+use std::sync::Arc;
+
 use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_executors::ParkedOperationCounts;
-use raftlog_history::{ErasureAuditStatus, ScrubSchedule};
+use raftlog_history::{ErasureAuditStatus, ExpiryProgress, ScrubSchedule};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ErasureProgress, OperationPosition, RetainedHistory};
 
@@ -76,6 +78,10 @@ pub struct ReplicatorCoreStatus {
     pub scrubs: ScrubSchedule,
     /// The number of chunks that the pass of an erasure has yet to look at.
     pub chunks_to_erase: usize,
+    /// The cutoffs, and how far the chunks obey them.
+    pub expiry: Arc<ExpiryProgress>,
+    /// The number of chunks that wait for the pass of expiry.
+    pub chunks_to_expire: usize,
     /// Number of segments on disk.
     pub wal_segments: usize,
     /// The part of the log that the start has skipped, and that is not checked yet, in bytes.

@@ -16,6 +16,7 @@ use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig
 use raftlog_history::{ErasureAuditStatus, OperationFetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{
     ConsumerStateDeltaCheckpoint, LogOperation, NodeHandshake, OperationPosition, ParkedOperationsReport,
     ReplicatorProgress, ToReplicator,
@@ -131,6 +132,8 @@ pub(super) struct ReplicatorCoreHandle {
     feed: mpsc::Sender<InboundNodeMessage>,
     commit: watch::Receiver<OperationIndex>,
     last_erasure: watch::Receiver<OperationIndex>,
+    cutoffs: watch::Receiver<Arc<ExpiryCutoffs>>,
+    durable_cutoffs: watch::Receiver<Arc<ExpiryCutoffs>>,
     node_rejects_erasure: watch::Receiver<bool>,
     cluster: watch::Receiver<Option<ClusterId>>,
     dropped: watch::Receiver<OperationPosition>,
@@ -151,6 +154,8 @@ pub(super) struct ReplicatorInbox {
     pub(super) feed: mpsc::Receiver<InboundNodeMessage>,
     pub(super) commit: watch::Sender<OperationIndex>,
     pub(super) last_erasure: watch::Sender<OperationIndex>,
+    pub(super) cutoffs: watch::Sender<Arc<ExpiryCutoffs>>,
+    pub(super) durable_cutoffs: watch::Sender<Arc<ExpiryCutoffs>>,
     /// Whether the last node that the core has admitted lacks `--allow-erasure`.
     pub(super) node_rejects_erasure: watch::Sender<bool>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
@@ -175,6 +180,8 @@ pub(super) fn channels(
     let (feed, feed_queue) = mpsc::channel(FEED_MESSAGES_MAX);
     let (commit_sender, commit) = watch::channel(status.commit.index);
     let (erasure_sender, last_erasure) = watch::channel(status.erasure.last);
+    let (cutoffs_sender, cutoffs) = watch::channel(Arc::clone(status.expiry.cutoffs()));
+    let (durable_cutoffs_sender, durable_cutoffs) = watch::channel(Arc::default());
     let (rejection_sender, node_rejects_erasure) = watch::channel(false);
     let (cluster_sender, cluster) = watch::channel(status.cluster);
     let (dropped_sender, dropped) = watch::channel(status.before_first);
@@ -187,6 +194,8 @@ pub(super) fn channels(
         feed,
         commit,
         last_erasure,
+        cutoffs,
+        durable_cutoffs,
         node_rejects_erasure,
         cluster,
         dropped,
@@ -203,6 +212,8 @@ pub(super) fn channels(
         feed: feed_queue,
         commit: commit_sender,
         last_erasure: erasure_sender,
+        cutoffs: cutoffs_sender,
+        durable_cutoffs: durable_cutoffs_sender,
         node_rejects_erasure: rejection_sender,
         cluster: cluster_sender,
         dropped: dropped_sender,
@@ -215,11 +226,11 @@ pub(super) fn channels(
 }
 
 impl ReplicatorInbox {
-    /// Notes the first of these operations that has a subject, before the core gets them.
+    /// Notes the first of these operations that has or had a subject, before the core gets them.
     pub(super) fn look_for_subjects(&self, operations: &[LogOperation]) {
         if let Some(found) = operations
             .iter()
-            .find(|operation| !operation.subject().is_empty())
+            .find(|operation| !operation.subject().is_empty() || operation.is_hole())
         {
             self.first_subject.send_if_modified(|first| {
                 let is_lower = first.is_none_or(|first| found.index < first);
@@ -307,7 +318,7 @@ impl ReplicatorCoreHandle {
         self.fetch(index, index, 1).await
     }
 
-    /// The hash of the submission that begins at `index`; `None` unless all of it is committed, in the log, and not erased.
+    /// The hash of the submission that begins at `index`; `None` unless all of it is committed, in the log, and neither erased nor in a hole.
     /// `hashed_part` chooses the part of each envelope that the hash covers.
     pub(super) async fn content_hash(
         &self,
@@ -328,7 +339,7 @@ impl ReplicatorCoreHandle {
             && !operations.is_empty()
         {
             for operation in operations {
-                if operation.is_erased {
+                if operation.is_erased || operation.is_hole() {
                     return Ok(None);
                 }
                 let envelope = operation.attributes.as_ref().map(|it| hashed_part(&it.envelope));
@@ -434,6 +445,14 @@ impl CommittedLog for ReplicatorCoreHandle {
 
     fn last_erasure(&self) -> watch::Receiver<OperationIndex> {
         self.last_erasure.clone()
+    }
+
+    fn cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>> {
+        self.cutoffs.clone()
+    }
+
+    fn durable_cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>> {
+        self.durable_cutoffs.clone()
     }
 
     fn is_auditing_erasures(&self) -> bool {

@@ -134,6 +134,7 @@ impl MockNode {
             node,
             parent: None,
             protocol_version: 1,
+            log_start: None,
         });
         requests
             .send(ReplicateLogRequest { message: Some(hello) })

@@ -13,7 +13,7 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::{DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind};
 use raftlog_storage::{DiskBackend, StorageOpenError};
 
-use super::api::SnapshotPolicy;
+use super::api::{OperationPosition, SnapshotPolicy};
 use super::history_file::RetainedHistoryStart;
 use super::log_budget::LogSizeBudget;
 use super::metadata_file::MetadataFile;
@@ -27,6 +27,8 @@ pub struct OfflineMember {
     log: ReplicaLog,
     /// Its log on disk begins after this entry.
     pub before_log: LastCompactedEntryInfo,
+    /// The position of the last operation through that entry, if a snapshot tells it.
+    pub log_start: Option<OperationPosition>,
     /// Its history begins after this operation, if that history has moved to its replicator.
     pub moved_after: Option<OperationIndex>,
     /// The last configuration in its log.
@@ -88,6 +90,7 @@ impl OfflineMember {
             sessions: replicated_state.sessions.len(),
             suspect: recovered.suspect,
             before_log: recovered.history_start,
+            log_start: store.start_of_log().map(|start| start.position),
             moved_after: store.history.stored().map(|start| start.position.index),
             log: recovered.log,
             identity,

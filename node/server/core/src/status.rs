@@ -78,6 +78,7 @@ impl NodeCore {
             log_time_offset_micros: None,
             configuration: standing.configuration,
             parent: None,
+            log_start: None,
             bootstrap: None,
             is_member: standing.is_member,
             progress: Vec::new(),

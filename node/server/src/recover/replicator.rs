@@ -38,6 +38,7 @@ pub(super) struct ReplicatorLogSummary {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
     pub(super) damaged: Vec<ChunkRange>,
+    has_cutoffs: bool,
     pub(super) continuity: ReplicatorLogContinuity,
 }
 
@@ -105,6 +106,7 @@ impl ReplicatorDataDirectory {
                     cluster: recovered.cluster,
                     index: position.index,
                     running_hash: position.running_hash,
+                    node_log_start: held.has_cutoffs.then_some(position),
                 };
                 fork::record(&self.path, held.cluster, fork)
             }
@@ -185,6 +187,7 @@ fn read(
         cluster: history.cluster,
         first: history.base() + 1,
         last: history.commit(),
+        has_cutoffs: history.has_cutoffs(),
         damaged,
         continuity,
     }))
@@ -200,7 +203,12 @@ fn check_continuity(
     if is_same_cluster && history.commit() < before_log {
         return Ok(ReplicatorLogContinuity::TooShort);
     }
-    let joint = history.position(before_log)?.map(|found| found.position);
+    let joint = if is_same_cluster && history.is_inside_hole(before_log)? {
+        // A hole has no hash to compare, but both have committed this operation in one cluster.
+        member.log_start.filter(|start| start.index == before_log)
+    } else {
+        history.position(before_log)?.map(|found| found.position)
+    };
     let differs = joint.is_some_and(|joint| joint.running_hash != member.before_log.running_hash);
     if differs || history.base() > before_log || is_after_erasure(member.identity().cluster, history.cluster)
     {

@@ -155,6 +155,7 @@ impl ReplicatorConnectionTask {
             member_id: status.member_id,
             node: self.config.node,
             parent: status.parent,
+            log_start: status.log_start,
             protocol_version: PROTOCOL_VERSION,
         };
         if requests.send(hello.encode()).await.is_err() {

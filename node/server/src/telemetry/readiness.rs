@@ -237,6 +237,7 @@ pub(crate) mod tests {
             supports: FeatureLevelRange::default(),
             configuration: Arc::default(),
             parent: None,
+            log_start: None,
             bootstrap: None,
             is_member: true,
             progress: Vec::new(),

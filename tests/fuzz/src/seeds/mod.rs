@@ -242,6 +242,7 @@ fn node_hello() -> Vec<u8> {
         member_id: 101,
         node: 1,
         protocol_version: 1,
+        log_start: None,
         parent: Some(v1::Parent {
             cluster_id: 8,
             index: 1,

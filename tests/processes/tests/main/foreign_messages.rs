@@ -152,6 +152,7 @@ async fn a_replicator_rejects_another_clusters_node(cluster: &mut TestCluster, f
         node: follower.node,
         parent: None,
         protocol_version: 1,
+        log_start: None,
     };
     let request = ReplicateLogRequest {
         message: Some(Message::Hello(hello)),

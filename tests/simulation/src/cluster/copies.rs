@@ -99,7 +99,12 @@ impl SimCluster {
             self.count(CoveragePoint::CopyShort);
             operations.truncate(self.random.random_range(1..operations.len()));
         }
-        let response = SimEvent::Copied(call.request.id, CopiedOperations::new(&operations, commit));
+        let replicator = self.pods[&source].replicator.as_ref();
+        let cutoffs = replicator.map(|core| core.cutoffs().clone()).unwrap_or_default();
+        let response = SimEvent::Copied(
+            call.request.id,
+            CopiedOperations::with_cutoffs(&operations, commit, &cutoffs),
+        );
         if !self.disturbs_copy() {
             self.transmit(source, call.by, Some(call.incarnation), response);
         } else if self.one_in(4) {

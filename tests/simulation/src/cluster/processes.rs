@@ -391,6 +391,7 @@ impl SimCluster {
             node: number,
             parent: None,
             protocol_version: PROTOCOL_VERSION,
+            log_start: None,
         };
         let hello = match NodeHandshake::decode(&hello.encode()) {
             Ok(hello) => hello,

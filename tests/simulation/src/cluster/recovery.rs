@@ -120,6 +120,7 @@ impl SimCluster {
                 cluster: voter.cluster,
                 index: joint.index,
                 running_hash: joint.running_hash,
+                node_log_start: pair.node.status(self.now).log_start,
             });
             pair.quarantine(fork)?;
         }
@@ -261,6 +262,7 @@ impl SimRecoveredMember {
             node: self.config.log.node,
             parent: self.node.status(self.now).parent,
             protocol_version: PROTOCOL_VERSION,
+            log_start: self.node.status(self.now).log_start,
         };
         self.node
             .handle(self.now, NodeInput::Replicator(ReplicatorStreamEvent::Opened));

@@ -53,6 +53,7 @@ pub struct ExecutionCore {
     covered: OperationIndex,
     /// See [`ExecutionCore::take_counted`].
     counted: Option<Range<OperationIndex>>,
+    needed_expired_operation: Option<OperationIndex>,
 }
 
 impl ExecutionCore {
@@ -75,6 +76,7 @@ impl ExecutionCore {
             held: None,
             covered: OperationIndex(0),
             counted: None,
+            needed_expired_operation: None,
             config,
         }
     }
@@ -190,10 +192,18 @@ impl ExecutionCore {
         !self.is_on_leader() && !self.attachment.is_ahead_of(commit) && self.executed().index < commit
     }
 
+    /// The operation at which execution has stopped for good, because the log has a hole in its place.
+    pub fn needed_expired_operation(&self) -> Option<OperationIndex> {
+        self.needed_expired_operation
+    }
+
     fn may_execute(&self, commit: OperationIndex) -> bool {
         let is_responsible =
             !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
-        !self.outstanding.is_reading() && self.attachment.is_in_sync() && is_responsible
+        !self.outstanding.is_reading()
+            && self.attachment.is_in_sync()
+            && is_responsible
+            && self.needed_expired_operation.is_none()
     }
 
     /// Whether another run of the maximum size would exceed the executor's limits. The executor may still have room for a smaller run.
@@ -262,6 +272,10 @@ impl ExecutionCore {
     }
 
     fn hand_out(&mut self, mut operations: Vec<LogOperation>, effects: &mut dyn ExecutionEffectSink) {
+        if let Some(hole) = operations.iter().find(|operation| operation.is_hole()) {
+            self.needed_expired_operation = Some(hole.first_index());
+            return;
+        }
         let stops_at_end = self.copying == ExecutorSnapshotCapturePhase::Draining || self.is_full();
         let submission_end = if stops_at_end {
             operations.iter().position(LogOperation::ends_submission)
@@ -342,6 +356,12 @@ impl ExecutionCore {
         base: OperationIndex,
         effects: &mut dyn ExecutionEffectSink,
     ) {
+        if let Some(hole) = operations
+            .first()
+            .filter(|found| found.first_index() < found.index)
+        {
+            self.needed_expired_operation = Some(hole.first_index() + 1);
+        }
         self.attachment
             .read_back(operations, base, &self.config, &mut self.outstanding, effects);
     }

@@ -121,8 +121,10 @@ impl AppendBatchBoundarySearch {
     }
 
     fn take(&mut self, operations: &[LogOperation]) {
-        let end = operations.iter().rfind(|operation| operation.ends_submission());
+        let end = operations
+            .iter()
+            .rfind(|operation| operation.ends_submission() && operation.index <= self.last);
         self.found = end.map(LogOperation::position).or(self.found);
-        self.next += operations.len() as u64;
+        self.next = operations.last().map_or(self.next, |last| last.index + 1);
     }
 }

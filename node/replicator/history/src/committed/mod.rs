@@ -40,6 +40,9 @@ pub trait CommittedLog: Debug + Send + Sync {
     /// The cutoffs, and their changes. They are never behind the commit index or a fetch, and they account for every hole.
     fn cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>>;
 
+    /// The cutoffs that survive a crash, and their changes.
+    fn durable_cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>>;
+
     /// Whether a file may still be from before an erasure. An operation that is fetched meanwhile can become a tombstone although
     /// [`CommittedLog::last_erasure`] stays the same.
     fn is_auditing_erasures(&self) -> bool;

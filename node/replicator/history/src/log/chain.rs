@@ -26,12 +26,13 @@ impl TimestampedLogPosition {
     pub fn check_attributes_hash_and_time(&self, next: &LogOperation) -> anyhow::Result<()> {
         let index = next.index;
         let previous = self.position.attributes_hash;
+        let is_original = !next.is_erased && !next.is_hole();
         match &next.attributes {
             None if previous == 0 => Ok(()),
             None => Err(anyhow!(
                 "operation {index} has no time, although the previous operation has one"
             )),
-            Some(attributes) if !next.is_erased && attributes.hash != attributes.expected_hash(previous) => {
+            Some(attributes) if is_original && attributes.hash != attributes.expected_hash(previous) => {
                 Err(anyhow!(
                     "the attributes hash of operation {index} does not fit its subject, headers, time and submitter"
                 ))

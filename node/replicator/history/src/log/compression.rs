@@ -1,4 +1,4 @@
-//! The part of sealing and erasure that takes CPU time. It is an effect, so that a runtime can do it on another thread.
+//! The part of sealing, erasure and expiry that takes CPU time. It is an effect, so that a runtime can do it on another thread.
 
 use std::sync::Arc;
 
@@ -11,6 +11,12 @@ use raftlog_storage::DiskIoOp;
 
 use super::chunks::{ChunkFileError, StoredChunk, file_of};
 use super::erasure::audit::{InspectedChunk, inspect};
+use super::expiry::job::{ChunkExpiryJob, ChunkExpiryReport};
+
+/// See [`ChunkCompressionJob::pause_per_work`].
+const ERASURE_PAUSE_PER_WORK: u32 = 4;
+/// Expiry has to keep up with sealing, which takes more than twice as long for a chunk.
+const EXPIRY_PAUSE_PER_WORK: u32 = 1;
 
 /// Work on a chunk.
 #[derive(Debug)]
@@ -23,10 +29,12 @@ pub(super) enum ChunkCompressionJobKind {
     /// Complete the chunk for this owner.
     Finish(Box<ChunkBuilder>, MemberId),
     /// Apply erasures to the bytes of a stored chunk.
-    Rewrite {
-        chunk: ChunkRange,
+    Erase { bytes: Bytes, mask: Arc<ErasureMask> },
+    /// See [`ChunkExpiryJob::run`].
+    Expire {
+        previous: Option<Bytes>,
         bytes: Bytes,
-        mask: Arc<ErasureMask>,
+        job: ChunkExpiryJob,
     },
     /// See [`inspect`].
     Inspect {
@@ -45,7 +53,7 @@ pub struct ChunkCompressionResult(pub(super) Result<ChunkCompressionOutput, Chun
 pub(super) enum ChunkCompressionOutput {
     Open(Box<ChunkBuilder>),
     Complete(UnwrittenChunk),
-    Rewritten(ChunkRange, Result<Option<Bytes>, ChunkFileError>),
+    Rewritten(Result<(Option<Bytes>, ChunkExpiryReport), ChunkFileError>),
     Inspected(ChunkRange, Result<InspectedChunk, ChunkFileError>),
 }
 
@@ -65,10 +73,16 @@ impl ChunkCompressionJob {
             ChunkCompressionJobKind::Finish(builder, owner) => {
                 UnwrittenChunk::of(*builder, owner).map(ChunkCompressionOutput::Complete)
             }
-            ChunkCompressionJobKind::Rewrite { chunk, bytes, mask } => {
-                let rewritten = raftlog_chunk::rewrite(&bytes, &mask);
+            ChunkCompressionJobKind::Erase { bytes, mask } => {
+                let rewritten =
+                    raftlog_chunk::rewrite(&bytes, &mask).map(|file| (file, ChunkExpiryReport::default()));
                 Ok(ChunkCompressionOutput::Rewritten(
-                    chunk,
+                    rewritten.map_err(ChunkFileError::from),
+                ))
+            }
+            ChunkCompressionJobKind::Expire { previous, bytes, job } => {
+                let rewritten = job.run(previous.as_ref(), &bytes);
+                Ok(ChunkCompressionOutput::Rewritten(
                     rewritten.map_err(ChunkFileError::from),
                 ))
             }
@@ -84,12 +98,16 @@ impl ChunkCompressionJob {
         })
     }
 
-    /// Whether it belongs to an erasure, which no writer waits for.
-    pub fn is_erasure(&self) -> bool {
-        matches!(
-            self.0,
-            ChunkCompressionJobKind::Rewrite { .. } | ChunkCompressionJobKind::Inspect { .. }
-        )
+    /// While operations are committed, a pass pauses this many times as long as it has worked, which leaves the CPU to the writers. `None`
+    /// if writers wait for this job.
+    pub fn pause_per_work(&self) -> Option<u32> {
+        match self.0 {
+            ChunkCompressionJobKind::Add(..) | ChunkCompressionJobKind::Finish(..) => None,
+            ChunkCompressionJobKind::Erase { .. } | ChunkCompressionJobKind::Inspect { .. } => {
+                Some(ERASURE_PAUSE_PER_WORK)
+            }
+            ChunkCompressionJobKind::Expire { .. } => Some(EXPIRY_PAUSE_PER_WORK),
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use raftlog_replicate_log::OperationPosition;
 use raftlog_time::UnixMicros;
 
 use crate::log::ages::CommitTimeIndex;
+use crate::log::expiry::ExpiryProgress;
 
 /// The state in every write to the log. No position in it is beyond the operations that were written before or
 /// with it, except after a restored snapshot: then all three positions are that of the snapshot, and the log
@@ -39,6 +40,8 @@ pub struct ReplicatorDurableState {
     pub base_continues: bool,
     /// Present from feature level 5 on, if the replicator has kept all operations since.
     pub sealed: Option<SealedHistoryState>,
+    /// Empty until an operation has expired. No cutoff is above `commit`.
+    pub expiry: Arc<ExpiryProgress>,
 }
 
 /// The state of the chunks. It says which files must exist, so a missing chunk is never taken for dropped history.
@@ -72,6 +75,8 @@ impl SealedHistoryState {
     }
 }
 
+/// With cutoffs, which a state of an earlier version follows. Version 0.4.0 rejects it, instead of returning expired operations.
+const VERSION_WITH_EXPIRY: u8 = 7;
 /// With chunks. Version 0.3.0 rejects it, instead of taking sealed history for dropped.
 const VERSION: u8 = 6;
 /// A flag of [`VERSION`].
@@ -99,7 +104,9 @@ impl ReplicatorDurableState {
 
     /// The feature level that a version has to support to read a directory with this state.
     pub fn feature_level(&self) -> FeatureLevel {
-        if self.sealed.is_some() {
+        if !self.expiry.cutoffs().is_empty() {
+            FeatureLevel::EXPIRY
+        } else if self.sealed.is_some() {
             FeatureLevel::CHUNKS
         } else if self.has_attributes() {
             FeatureLevel::ATTRIBUTES
@@ -124,6 +131,10 @@ impl ReplicatorDurableState {
     /// always the ages. Version 6 has the two positions and the three indexes of [`SealedHistoryState`] before the ages.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
+        if !self.expiry.cutoffs().is_empty() {
+            out.put_u8(VERSION_WITH_EXPIRY);
+            self.expiry.encode(&mut out);
+        }
         let version = match (self.mark, self.ages.is_empty()) {
             _ if self.sealed.is_some() => VERSION,
             _ if self.has_attributes() => VERSION_WITHOUT_CHUNKS,
@@ -169,10 +180,16 @@ impl ReplicatorDurableState {
     }
 
     pub(crate) fn decode(mut from: Bytes) -> anyhow::Result<Self> {
+        let mut expiry = ExpiryProgress::default();
+        if from.first() == Some(&VERSION_WITH_EXPIRY) {
+            from.advance(1);
+            expiry = ExpiryProgress::decode(&mut from)
+                .ok_or_else(|| anyhow!("the replicator's state has invalid cutoffs"))?;
+        }
         let version = match from.try_get_u8() {
             Ok(version @ VERSION_WITHOUT_BASE..=VERSION) => version,
             Ok(other) => {
-                bail!("the replicator's state has version {other}, this binary reads {VERSION}");
+                bail!("the replicator's state has version {other}, this binary reads {VERSION_WITH_EXPIRY}");
             }
             Err(_) => bail!("the replicator's state is empty"),
         };
@@ -242,6 +259,7 @@ impl ReplicatorDurableState {
             commit_time: UnixMicros(commit_time),
             base_continues: flags & BASE_CONTINUES != 0,
             sealed,
+            expiry: Arc::new(expiry),
         };
         if from.has_remaining() {
             bail!("the replicator's state is {} bytes too long", from.remaining());

@@ -7,6 +7,7 @@ pub(crate) mod compaction;
 pub(crate) mod compression;
 pub(crate) mod durable_state;
 pub(crate) mod erasure;
+pub(crate) mod expiry;
 pub(crate) mod identity;
 pub(crate) mod offline;
 pub(crate) mod reader;
@@ -15,6 +16,7 @@ pub(crate) mod record;
 pub(crate) mod recovery;
 pub(crate) mod request;
 pub(crate) mod retention;
+mod rewriting;
 mod sealing;
 mod tail;
 pub(crate) mod writing;
@@ -36,12 +38,14 @@ use chain::TimestampedLogPosition;
 use chunks::{ChunkStore, ScrubSchedule};
 use compaction::LogCompactionState;
 use durable_state::{ReplicatorDurableState, SealedHistoryState};
-use erasure::{AUDIT_CHUNK, ERASE_CHUNK, LogErasureState};
+use erasure::{AUDIT_CHUNK, LogErasureState};
+use expiry::{CREATE_CHUNK_RESERVE, LogExpiryState};
 use reader::ReplicatorLogReader;
 use reading::PendingDiskReads;
 use record::OperationRecord;
 use request::DiskReadPurpose;
 use retention::DistanceFromTail;
+use rewriting::{ChunkRewrite, REWRITE_CHUNK};
 use sealing::{ChunkSealingState, STORE_CHUNK};
 use tail::LogTail;
 use writing::WalWriteState;
@@ -66,7 +70,9 @@ pub struct ReplicatorLog {
     /// See [`sealing`].
     sealing_debt: usize,
     erasures: LogErasureState,
-    /// The last attempt to write a chunk has found the disk full.
+    expiry: LogExpiryState,
+    rewrite: Option<Box<ChunkRewrite>>,
+    /// The last attempt to seal a chunk has found the disk full.
     lacks_space_for_chunk: bool,
     reading: PendingDiskReads,
     wakes: u64,
@@ -118,6 +124,8 @@ impl ReplicatorLog {
             sealing: ChunkSealingState::NotBegun,
             sealing_debt: 0,
             erasures: LogErasureState::default(),
+            expiry: LogExpiryState::default(),
+            rewrite: None,
             lacks_space_for_chunk: false,
             reading: PendingDiskReads::default(),
             wakes: 0,
@@ -214,6 +222,7 @@ impl ReplicatorLog {
             attributes_from: self.attributes_from,
             commit_time: commit.expect("there is always the commit position").time,
             base_continues: self.base_continues,
+            expiry: Arc::clone(&self.expiry.progress),
             sealed: self.sealed.map(|sealed| SealedHistoryState {
                 unverified: self.chunks.bookmark(),
                 last_erasure: self.erasures.last,
@@ -273,7 +282,10 @@ impl ReplicatorLog {
     }
 
     fn chunks_lack_space(&self) -> bool {
-        self.lacks_space_for_chunk || self.chunks.manifest.lacks_space() || self.erasures.audit_lacks_space()
+        self.lacks_space_for_chunk
+            || self.rewrite.as_ref().is_some_and(|rewrite| rewrite.lacks_space)
+            || self.chunks.manifest.lacks_space()
+            || self.erasures.audit_lacks_space()
     }
 
     /// The scrubs of this process.
@@ -362,16 +374,18 @@ impl ReplicatorLog {
         !self.retains_all() && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
     }
 
-    /// Adds the operation after the last. The caller has checked that it continues the log.
+    /// Adds the operation after the last. The caller has checked that it continues the log. It commits a hole at once, and then
+    /// [raises the cutoffs](Self::raise_cutoffs).
     pub fn append(&mut self, operation: LogOperation) {
         if operation.attributes.is_none() && operation.index >= self.attributes_from {
             // The entry that raised the feature level was truncated, if there was one.
             self.attributes_from = OperationIndex(0);
         } else if operation.attributes.is_some() && self.last().attributes_hash == 0 {
-            self.attributes_from = operation.index;
+            self.attributes_from = operation.first_index();
         }
         self.writing.operation_added(&operation);
         self.erasures.pending.note(&operation);
+        self.expiry.uncommitted.note(&operation);
         if self.is_sealing() {
             self.sealing_debt += operation.weight();
         }
@@ -386,6 +400,7 @@ impl ReplicatorLog {
         let dropped = self.tail.truncate(from);
         self.writing.truncated(from, &dropped);
         self.erasures.pending.truncate(from);
+        self.expiry.uncommitted.truncate(from);
         effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Truncated {
             node: self.config.node,
             from,
@@ -400,6 +415,7 @@ impl ReplicatorLog {
             .position(index)
             .expect("the log holds the operations that both logs share");
         self.commit_erasures();
+        self.commit_cutoffs();
     }
 
     /// Forgets the positions before the commit index, and reports that index.
@@ -467,6 +483,9 @@ impl ReplicatorLog {
         if self.writing.is_disk_full() || self.wakes.is_multiple_of(WAKES_PER_RETRY) {
             self.sealing.retry();
             self.erasures.retry();
+            if let Some(rewrite) = &mut self.rewrite {
+                rewrite.retry();
+            }
             self.chunks.manifest.retry();
             self.repeat_stalled_reads(&mut events);
         }
@@ -519,8 +538,12 @@ impl ReplicatorLog {
             self.chunk_stored(outcome)?;
             return Ok(Vec::new());
         }
-        if id == ERASE_CHUNK {
-            self.erasure_disk_done(outcome)?;
+        if id == CREATE_CHUNK_RESERVE {
+            self.expiry.reserve.created(outcome)?;
+            return Ok(Vec::new());
+        }
+        if id == REWRITE_CHUNK {
+            self.rewrite_disk_done(outcome)?;
             return Ok(Vec::new());
         }
         if id == AUDIT_CHUNK {
@@ -534,6 +557,7 @@ impl ReplicatorLog {
                 self.wal.remove_restored(files);
             }
             let finished = self.chunks.complete(id, outcome)?;
+            self.adopt_cutoffs_of_chunks();
             return Ok(Vec::from_iter(
                 finished.and_then(|finished| self.finish_read(finished)),
             ));
@@ -637,6 +661,7 @@ impl ReplicatorLog {
                 last: position,
                 ..sealed
             }),
+            expiry: Arc::clone(&state.expiry),
             ..*state
         };
         let ticket = self.writing.write_state(&mut self.wal, &state);

@@ -55,6 +55,7 @@ impl ReplicatorLogReader<'_> {
                 .range(index, index)?
                 .next()
                 .map(LogOperation::position)
+                .filter(|position| position.index == index)
         };
         known.or_else(|| self.0.tail.position(index)).or_else(in_memory)
     }
@@ -74,7 +75,7 @@ impl ReplicatorLogReader<'_> {
             total <= bytes_max
         });
         let operations = operations.take(fitting.count().max(1)).cloned();
-        Some(self.0.masked(operations.collect()))
+        Some(self.0.masked(first, operations.collect()))
     }
 
     /// Reads operations that are not [cached](Self::cached), and stops before the first that is. The result is empty if `first`

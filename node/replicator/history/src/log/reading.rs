@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::ReplicatorLog;
@@ -35,11 +36,18 @@ impl ReplicatorLog {
         if records.is_none() {
             self.reading.of_segments.insert(id, read);
         }
-        records.map(|records| self.masked(operations(records)))
+        records.map(|records| self.masked(read.first, operations(records)))
     }
 
-    /// Every operation passes here before it leaves the log.
-    pub(super) fn masked(&self, mut operations: Vec<LogOperation>) -> Vec<LogOperation> {
+    /// Every operation passes here before it leaves the log, in a read that begins at `first`.
+    pub(super) fn masked(
+        &self,
+        first: OperationIndex,
+        mut operations: Vec<LogOperation>,
+    ) -> Vec<LogOperation> {
+        if let Some(operation) = operations.first_mut() {
+            operation.trim_hole_before(first);
+        }
         self.erasures.pending.mask().apply(&mut operations);
         if let Some(audit) = &self.erasures.audit {
             audit.mask().apply(&mut operations);
@@ -71,7 +79,10 @@ impl ReplicatorLog {
         &mut self,
         (read, result): CompletedChunkRead,
     ) -> Option<ReplicatorLogDiskEvent> {
-        match (read.purpose, result.map(|operations| self.masked(operations))) {
+        match (
+            read.purpose,
+            result.map(|operations| self.masked(read.first, operations)),
+        ) {
             (None, result) => self.seal_backlog(result.expect("unsealed operations are in no chunk")),
             (Some(purpose), Ok(operations)) => {
                 return Some(ReplicatorLogDiskEvent::Read(purpose, operations));

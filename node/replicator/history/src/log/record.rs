@@ -17,6 +17,10 @@ impl WalRecord for OperationRecord {
         self.0.index
     }
 
+    fn first_index(&self) -> OperationIndex {
+        self.0.first_index()
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }

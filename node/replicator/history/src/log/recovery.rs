@@ -11,14 +11,16 @@ use raftlog_storage::{
 };
 
 use crate::config::ReplicatorLogConfig;
+use crate::effect::ReplicatorLogEffect;
 use crate::log::ReplicatorLog;
 use crate::log::chain::TimestampedLogPosition;
 use crate::log::chunks::ChunkStore;
 use crate::log::durable_state::ReplicatorDurableState;
 use crate::log::erasure::PendingErasures;
+use crate::log::expiry::UncommittedCutoffs;
 use crate::log::identity::ReplicatorNodeBinding;
 use crate::log::record::OperationRecord;
-use crate::log::tail::LogTail;
+use crate::log::tail::{LogTail, find_position};
 
 /// The state of the log while it is read.
 ///
@@ -33,6 +35,9 @@ struct LogRecoveryState {
     /// The first record, until the position before it is known.
     unverified_first: Option<LogOperation>,
     erasures: PendingErasures,
+    cutoffs: UncommittedCutoffs,
+    /// The end of the last hole, or 0. That hole may have been truncated.
+    last_hole: OperationIndex,
     state: ReplicatorDurableState,
 }
 
@@ -76,6 +81,8 @@ pub fn open(
     wal.repaired();
     let state = recovering.state.clone();
     let erasures = std::mem::take(&mut recovering.erasures);
+    let cutoffs = std::mem::take(&mut recovering.cutoffs);
+    let has_uncommitted_hole = recovering.last_hole > state.commit.index;
     let tail = recovering
         .tail(wal.compacted_through(), recovery.skipped_through.into())
         .map_err(|problem| StorageOpenError::Corrupt {
@@ -86,6 +93,11 @@ pub fn open(
     let chunks = ChunkStore::open(disk, owner, &state)?;
     let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
     log.recover_erasures(erasures);
+    log.recover_cutoffs(cutoffs);
+    if has_uncommitted_hole {
+        // The crash has lost the state with its cutoffs, so it has to be copied again.
+        log.truncate(state.commit.index + 1, &mut Vec::<ReplicatorLogEffect>::new());
+    }
     Ok((ReplicatorNodeBinding::new(identity), log, state))
 }
 
@@ -128,13 +140,14 @@ impl LogRecoveryState {
         {}
         self.unverified_first.take_if(|first| first.index >= from);
         self.erasures.truncate(from);
+        self.cutoffs.truncate(from);
         Ok(())
     }
 
     fn record(&mut self, operation: &LogOperation) -> anyhow::Result<()> {
         let previous = match self.positions.back() {
             Some(last) => Some(*last),
-            None => self.position_before(operation.index),
+            None => self.position_before(operation.first_index()),
         };
         match previous {
             Some(previous) => check_continuity(operation, previous)?,
@@ -145,6 +158,10 @@ impl LogRecoveryState {
         }
         self.positions.push_back(TimestampedLogPosition::of(operation));
         self.erasures.note(operation);
+        self.cutoffs.note(operation);
+        if operation.is_hole() {
+            self.last_hole = operation.index;
+        }
         Ok(())
     }
 
@@ -207,12 +224,11 @@ impl LogRecoveryState {
             self.unverified_first = None;
         }
         if let Some(first) = &self.unverified_first
-            && let Some(previous) = self.position_before(first.index)
+            && let Some(previous) = self.position_before(first.first_index())
         {
             check_continuity(first, previous)?;
             // The position of the first record may be gone already, if later operations were committed.
-            let adjoins =
-                |first: &TimestampedLogPosition| first.position.index == previous.position.index + 1;
+            let adjoins = |front: &TimestampedLogPosition| front.position.index == first.index;
             if self.positions.front().is_some_and(adjoins) {
                 self.positions.push_front(previous);
             }
@@ -245,8 +261,7 @@ impl LogRecoveryState {
         };
         let first = first.position;
         let last = last.position;
-        let found = position.index.checked_since(first.index);
-        let found = found.and_then(|at| self.positions.get(usize::try_from(at).ok()?));
+        let found = find_position(&self.positions, position.index);
         if position.index >= first.index && found.map(|found| found.position) != Some(position) {
             bail!(
                 "the {what} index {} in the state does not match the log, which ends at {}",
@@ -303,7 +318,7 @@ impl LogRecoveryState {
 /// Checks that an operation continues the log after `previous`.
 fn check_continuity(operation: &LogOperation, timed: TimestampedLogPosition) -> anyhow::Result<()> {
     let previous = timed.position;
-    if previous.index.checked_add(1) != Some(operation.index) {
+    if previous.index.checked_add(1) != Some(operation.first_index()) {
         bail!(
             "operation {} follows operation {}",
             operation.index,

@@ -122,12 +122,13 @@ impl ReplicatorLog {
         })
     }
 
-    /// Continues erasures and the next chunk as far as possible.
+    /// Continues erasures, expiry and the next chunk as far as possible.
     pub fn seal_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let Some(sealed) = self.sealed.filter(|_| self.config.retain_all) else {
             return;
         };
         self.erase_when_due(effects);
+        self.expire_when_due(effects);
         if self.erasures.is_replacing() {
             return;
         }
@@ -161,7 +162,7 @@ impl ReplicatorLog {
         }
     }
 
-    fn continue_chunk(&mut self, builder: Box<ChunkBuilder>) {
+    fn continue_chunk(&mut self, mut builder: Box<ChunkBuilder>) {
         let first = builder.last().index + 1;
         // An erasure stays in the segments, where a restart finds it, until its pass has replaced the chunks that it concerns.
         let barrier = self.erasures.barrier();
@@ -171,6 +172,7 @@ impl ReplicatorLog {
             .durable_commit()
             .min(barrier.map_or(OperationIndex::MAX, |erasure| erasure - 1));
         if self.is_complete(&builder) {
+            builder.carry_cutoffs(self.expiry.progress.cutoffs());
             self.sealing = ChunkSealingState::ToCompress(ChunkCompressionJob(
                 ChunkCompressionJobKind::Finish(builder, self.chunks.owner),
             ));
@@ -244,7 +246,7 @@ impl ReplicatorLog {
         match result? {
             ChunkCompressionOutput::Open(builder) => self.sealing = ChunkSealingState::Open(builder),
             ChunkCompressionOutput::Complete(chunk) => self.sealing = ChunkSealingState::ToStore(chunk),
-            ChunkCompressionOutput::Rewritten(chunk, result) => self.rewritten(chunk, result),
+            ChunkCompressionOutput::Rewritten(result) => self.rewritten(result),
             ChunkCompressionOutput::Inspected(chunk, result) => self.inspected(chunk, result),
         }
         Ok(())

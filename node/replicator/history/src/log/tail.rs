@@ -56,14 +56,14 @@ impl LogTail {
 
     /// Like [`LogTail::position`], with the time.
     pub(super) fn timed_position(&self, index: OperationIndex) -> Option<&TimestampedLogPosition> {
-        self.positions.get(offset(self.first().index, index)?)
+        find_position(&self.positions, index)
     }
 
     /// The first operation in memory, or the next index if none is.
     pub(super) fn recent_from(&self) -> OperationIndex {
         self.recent
             .front()
-            .map_or(self.last().index + 1, |operation| operation.index)
+            .map_or(self.last().index + 1, LogOperation::first_index)
     }
 
     /// Size of the operations in memory, in bytes.
@@ -72,7 +72,11 @@ impl LogTail {
     }
 
     pub(super) fn push(&mut self, operation: LogOperation) {
-        assert_eq!(operation.index, self.last().index + 1, "the log is dense");
+        assert_eq!(
+            operation.first_index(),
+            self.last().index + 1,
+            "the log has no gaps"
+        );
         self.positions.push_back(TimestampedLogPosition::of(&operation));
         self.recent_bytes += operation.weight();
         self.recent.push_back(operation);
@@ -113,20 +117,30 @@ impl LogTail {
         }
     }
 
-    /// Operations from `first` to `last`; `None` unless all of them are in memory.
+    /// The operations and holes that cover `first` to `last`; `None` unless all of them are in memory.
     pub(super) fn range(
         &self,
         first: OperationIndex,
         last: OperationIndex,
     ) -> Option<impl Iterator<Item = &LogOperation> + Clone> {
-        let from = offset(self.recent.front()?.index, first)?;
-        let to = offset(self.recent.front()?.index, last)?;
-        (from <= to && to < self.recent.len()).then(|| self.recent.range(from..=to))
+        let is_cached = self.recent_from() <= first && first <= last && last <= self.last().index;
+        let offset_of = |index| self.recent.partition_point(|operation| operation.index < index);
+        is_cached.then(|| self.recent.range(offset_of(first)..=offset_of(last)))
     }
 }
 
-fn offset(first: OperationIndex, index: OperationIndex) -> Option<usize> {
-    usize::try_from(index.checked_since(first)?).ok()
+/// Finds an index among consecutive positions. An index inside a hole has no position.
+pub(super) fn find_position(
+    positions: &VecDeque<TimestampedLogPosition>,
+    index: OperationIndex,
+) -> Option<&TimestampedLogPosition> {
+    let last = positions.back()?;
+    // Each append asks for the last position, and for the one after it.
+    if index >= last.position.index {
+        return (index == last.position.index).then_some(last);
+    }
+    let at = positions.binary_search_by_key(&index, |timed| timed.position.index);
+    positions.get(at.ok()?)
 }
 
 #[cfg(test)]

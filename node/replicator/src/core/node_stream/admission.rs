@@ -18,6 +18,8 @@ pub(in crate::core) struct NodeAdmissionCheck {
     pub(in crate::core) commit: OperationPosition,
     /// The replicator seals its history into chunks, so it may have the only copy.
     pub(in crate::core) seals_history: bool,
+    /// Its history may have holes.
+    pub(in crate::core) has_cutoffs: bool,
 }
 
 impl NodeAdmissionCheck {
@@ -88,6 +90,7 @@ impl NodeAdmissionCheck {
             cluster: theirs,
             index: parent.operation_index,
             running_hash: parent.running_hash,
+            node_log_start: hello.log_start.filter(|_| self.has_cutoffs),
         });
         let then = if keeps_shared {
             "keeps the operations that both clusters share"

@@ -111,15 +111,16 @@ pub(super) fn append_all(
 ) -> Result<OperationIndex, FeedRejection> {
     let mut next = None;
     for operation in operations {
-        let index = operation.index;
+        let index = operation.first_index();
+        let last = operation.index;
         if let Some(next) = next.filter(|next| *next != index) {
             return Err(FeedRejection::Protocol(anyhow!(
                 "it sent index {index} where {next} comes next"
             )));
         }
         append_one(log, node, agreed, operation, effects)?;
-        agreed = index;
-        next = index.checked_add(1);
+        agreed = last;
+        next = last.checked_add(1);
     }
     Ok(agreed)
 }
@@ -132,9 +133,9 @@ fn append_one(
     operation: LogOperation,
     effects: &mut Vec<ReplicatorCoreEffect>,
 ) -> Result<(), FeedRejection> {
-    let index = operation.index;
+    let index = operation.first_index();
     let last = log.last().index;
-    if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
+    if operation.data.is_empty() != operation.is_hole() || operation.data.len() > OPERATION_BYTES_MAX {
         let bytes = operation.data.len();
         return Err(FeedRejection::Protocol(anyhow!(
             "operation {index} has {bytes} bytes"

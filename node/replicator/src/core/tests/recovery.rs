@@ -28,6 +28,7 @@ fn fork_at(operation: &LogOperation) -> HistoryForkPoint {
         cluster: cluster(2),
         index: operation.index,
         running_hash: operation.running_hash,
+        node_log_start: None,
     }
 }
 
@@ -125,7 +126,7 @@ fn history_that_cannot_be_compared_stays_with_the_old_cluster() {
     let unwritten = sealed(&log[..20], 1);
     let mut damaged = sealed(&log, 1);
     damaged.disk.truncate(chunk(21, 30), 50);
-    for mut fixture in [unwritten, damaged] {
+    for mut fixture in [Box::new(unwritten), Box::new(damaged)] {
         assert_eq!(
             continue_after(&mut fixture, fork_at(&log[24])),
             TruncateAtForkOutcome::Through(log[19].index)

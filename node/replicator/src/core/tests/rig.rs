@@ -331,6 +331,7 @@ impl ReplicatorFixture {
             node,
             parent,
             protocol_version: PROTOCOL_VERSION,
+            log_start: None,
         };
         self.handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
         stream

@@ -15,8 +15,6 @@ use crate::core::ReplicatorCoreEvent;
 
 /// An erasure waits this long for others, because they can share its pass.
 const ERASURE_DELAY: Duration = Duration::from_mins(10);
-/// While operations are committed, a pass pauses this many times as long as it has worked, which leaves the CPU to the writers.
-const PAUSE_PER_WORK: u32 = 4;
 
 pub(in crate::runtime) struct ChunkBackgroundTasks {
     reader: Arc<OperationReader>,
@@ -44,11 +42,11 @@ impl ChunkBackgroundTasks {
     }
 
     pub(super) fn compress(&mut self, work: ChunkCompressionJob) {
-        if !work.is_erasure() {
+        let Some(pause_per_work) = work.pause_per_work() else {
             self.tasks
                 .spawn_blocking(|| Ok(ReplicatorCoreEvent::Compressed(work.run())));
             return;
-        }
+        };
         let commit = self.reader.log().commit();
         self.tasks.spawn(async move {
             let before: OperationIndex = *commit.borrow();
@@ -56,7 +54,7 @@ impl ChunkBackgroundTasks {
             let compressed = spawn_blocking(|| work.run()).await?;
             let has_writers = *commit.borrow() > before;
             if has_writers {
-                sleep(began.elapsed() * PAUSE_PER_WORK).await;
+                sleep(began.elapsed() * pause_per_work).await;
             }
             Ok(ReplicatorCoreEvent::Compressed(compressed))
         });

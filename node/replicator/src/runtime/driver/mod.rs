@@ -10,8 +10,8 @@ mod snapshot_chunks;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::PoisonError;
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -395,9 +395,14 @@ impl ReplicatorDriver {
 
     /// Carries out effects until there are none.
     fn run_effects(&mut self) {
-        // Caches have to learn of an erasure before anybody learns of its commit.
+        // Caches have to learn of an erasure or a cutoff before anybody learns of its commit.
         let erasure = self.core.erasure();
         publish(&self.inbox.last_erasure, erasure.last);
+        publish(&self.inbox.cutoffs, Arc::clone(self.core.cutoffs()));
+        publish(
+            &self.inbox.durable_cutoffs,
+            Arc::clone(self.core.durable_cutoffs()),
+        );
         self.background.watch_erasures(erasure);
         loop {
             let effects = self.core.effects();
@@ -618,6 +623,6 @@ impl ReplicatorDriver {
 }
 
 /// Wakes the receivers only if the value has changed.
-fn publish<T: Copy + PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|published| std::mem::replace(published, value) != value);
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|published| std::mem::replace(published, value) != *published);
 }

@@ -82,7 +82,8 @@ impl ReplicatorService {
         let audit = self.shared.handle.status().audit;
         let operations =
             CommittedLog::fetch(&self.shared.handle, request.from, request.to, COPIED_BYTES_MAX).await?;
-        let mut copied = CopiedOperations::new(&operations, commit);
+        let cutoffs = Arc::clone(&self.shared.handle.cutoffs().borrow());
+        let mut copied = CopiedOperations::with_cutoffs(&operations, commit, &cutoffs);
         copied.is_audited = audit == ErasureAuditStatus::Passed;
         Ok(copied)
     }

@@ -1,6 +1,6 @@
 //! The metrics of the replicator. Names include the unit, and all indexes are operation indexes.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -76,6 +76,10 @@ raftlog_metrics::declare! {
         scrubbed_at: Gauge = "raftlog_replicator_scrub_timestamp_seconds",
         /// 1 while chunks may have data that were erased before, as after a file was put back from a backup
         erasure_audit: Gauge = "raftlog_replicator_erasure_audit_pending",
+        /// Bytes by which expiry has shrunk the chunks of this data directory
+        expiry_freed_bytes: Counter = "raftlog_replicator_expiry_freed_bytes",
+        /// Chunks that a cutoff has passed, and that wait to be rewritten
+        expiry_pending_chunks: Gauge = "raftlog_replicator_expiry_pending_chunks",
         /// Size of the chunks, which hold the sealed history
         chunk_bytes: Gauge = "raftlog_replicator_chunk_bytes",
         /// With `--retain-all`: last operation index in a chunk
@@ -150,6 +154,10 @@ impl ReplicatorMetrics {
         self.scrubbed_at.set(number(scrubbed_at.since_1970().as_secs()));
         self.erasure_audit
             .set(i64::from(status.audit != ErasureAuditStatus::Passed));
+        self.expiry_freed_bytes
+            .inner()
+            .fetch_max(status.expiry.total_freed_bytes(), Ordering::Relaxed);
+        self.expiry_pending_chunks.set(size(status.chunks_to_expire));
         self.chunk_bytes.set(number(status.chunk_bytes));
         self.sealed.set(number(history.sealed_through.0));
         self.chunk_damaged.set(i64::from(history.damaged.is_some()));

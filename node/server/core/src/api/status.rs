@@ -13,7 +13,7 @@ use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 
-use super::{HistoryState, LeaderInfo, ReplicatorProgress};
+use super::{HistoryState, LeaderInfo, OperationPosition, ReplicatorProgress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -174,6 +174,8 @@ pub struct NodeCoreStatus {
     pub configuration: Arc<MembershipConfig>,
     /// The cluster that this cluster was recovered from, if any.
     pub parent: Option<RecoverySourceCluster>,
+    /// See [`NodeHandshake::log_start`](raftlog_replicate_log::NodeHandshake::log_start).
+    pub log_start: Option<OperationPosition>,
     /// The configuration that formed the cluster.
     pub bootstrap: Option<Arc<MembershipConfig>>,
     /// Whether the committed configuration lists this member.

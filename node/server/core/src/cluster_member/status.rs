@@ -61,6 +61,7 @@ impl JoinedNodeCore {
         let log = self.raft.log();
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
         status.parent = self.parent();
+        status.log_start = status.parent.and_then(|_| Some(store.start_of_log()?.position));
         status.feature_level_blocker = raft.feature_level_blocker(now);
         status.feature_gate_blocker = raft.feature_gate_blocker(now);
         status.archiver_call = raft.archiver_call().cloned();

@@ -34,11 +34,13 @@ pub(super) struct HistoryBackfillState {
     pub(super) target: OperationIndex,
     /// The replicator's log was to begin after this operation. It takes no operation until it has confirmed that.
     began_after: OperationIndex,
-    /// Contiguous ranges, the first of which follows `sent`.
+    /// Ranges without gaps, the first of which continues `sent`. They overlap where a response has ended with a hole, which cannot be
+    /// divided. The replicator skips what it has.
     ranges: VecDeque<HistoryBackfillRange>,
     /// The last operation of each response that the replicator has not confirmed.
     unconfirmed: VecDeque<OperationIndex>,
     range_operations: u64,
+    has_met_holes: bool,
     /// The number of all failures, which selects the source.
     pub(super) source_cursor: usize,
     consecutive_failures: usize,
@@ -70,6 +72,7 @@ impl HistoryBackfillState {
             ranges: VecDeque::new(),
             unconfirmed: VecDeque::new(),
             range_operations: FIRST_RANGE_OPERATIONS,
+            has_met_holes: false,
             source_cursor,
             consecutive_failures: 0,
             is_stalled: false,
@@ -95,19 +98,27 @@ impl HistoryBackfillState {
             return;
         };
         let range = &mut self.ranges[at];
-        if operations.first != range.first || !(range.first..=range.last).contains(&operations.last) {
+        let last_max = range.last.max(operations.cutoffs.highest());
+        if operations.first != range.first || !(range.first..=last_max).contains(&operations.last) {
             range.stage = BackfillRangeFetchState::Failed;
             return;
         }
-        self.range_operations = (operations.count() * RANGE_BYTES).div_ceil(operations.weight());
+        self.has_met_holes |= operations.has_holes();
+        self.range_operations = operations
+            .count()
+            .saturating_mul(RANGE_BYTES)
+            .div_ceil(operations.weight().max(1));
         let rest = HistoryBackfillRange {
-            first: operations.last + 1,
+            first: operations.last.saturating_add(1),
             last: range.last,
             stage: BackfillRangeFetchState::Wanted,
         };
         range.last = rest.first - 1;
         range.stage = BackfillRangeFetchState::Received(operations);
-        if rest.first <= rest.last {
+        if self.has_met_holes && rest.last.since(rest.first) / RANGES_MAX as u64 > self.range_operations {
+            // The ranges were planned for holes, and each would now take many responses, one after the other.
+            self.ranges.truncate(at + 1);
+        } else if rest.first <= rest.last {
             self.ranges.insert(at + 1, rest);
         }
     }
@@ -133,6 +144,7 @@ impl HistoryBackfillState {
             if let BackfillRangeFetchState::Received(mut operations) = range.stage {
                 operations.more_follow = range.last < self.target;
                 self.sent = range.last;
+                self.ranges.retain(|later| later.last > range.last);
                 self.unconfirmed.push_back(range.last);
                 self.consecutive_failures = 0;
                 steps.push(ReplicatorSenderEffect::Send(ToReplicator::Copied(operations)));

@@ -53,6 +53,7 @@ pub struct FileSystemDiskBackend {
     page_cache: Option<PageCacheEvictor>,
     /// Whether the file system overwrites a file in place only if it has an attribute: see [`in_place`].
     needs_attribute: bool,
+    has_removed_leftovers: bool,
     small_file_reserve: SmallFileSpaceReserve,
     reserve_file: DiskReserveFile,
     presence: FilePresenceChecker,
@@ -92,6 +93,7 @@ impl FileSystemDiskBackend {
             files: BTreeMap::new(),
             zeros: FilePreallocator::new(),
             always_allocates: false,
+            has_removed_leftovers: false,
             write_bytes: 0,
             page_cache: None,
             small_file_reserve: SmallFileSpaceReserve::of(directory),
@@ -317,8 +319,10 @@ impl FileSystemDiskBackend {
     }
 
     fn replace(&mut self, name: DataFileName, data: &Bytes) -> Result<(), FileIoError> {
-        // The reserve is for small files that free space.
-        if !name.stays_open() {
+        if !self.has_removed_leftovers && !name.stays_open() {
+            self.remove_incomplete_chunks().map_err(FileIoError::other)?;
+        }
+        if !self.may_use_reserves(name, data) {
             return self.replace_from(name, |file| file.write_all(data));
         }
         self.small_file_reserve.fill();
@@ -328,6 +332,30 @@ impl FileSystemDiskBackend {
             }
             replaced => replaced,
         }
+    }
+
+    /// Whether a replacement may use the reserves, which are for files that free space: the small files of a log, and a shorter chunk.
+    fn may_use_reserves(&self, name: DataFileName, data: &Bytes) -> bool {
+        name.stays_open()
+            || self
+                .path(name)
+                .metadata()
+                .is_ok_and(|old| old.len() > data.len() as u64)
+    }
+
+    /// Removes the temporary files of chunks that a crash has left. After a merge, no later replacement would have their names, and so no
+    /// erasure would reach them.
+    fn remove_incomplete_chunks(&mut self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            let target = name.to_str().and_then(|name| name.strip_suffix(".new"));
+            if target.and_then(DataFileName::parse_chunk).is_some() {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        self.has_removed_leftovers = true;
+        Ok(())
     }
 
     /// Writes a temporary file, and replaces `name` by it.
@@ -482,7 +510,7 @@ impl FileSystemDiskBackend {
     }
 
     /// The bytes of data that an operation writes, if it may use the [`DiskReserveFile`]. That is for the log, and for what succeeds on
-    /// other full file systems. Snapshots and chunks would use it up.
+    /// other full file systems. Snapshots and new chunks would use it up.
     fn claim_on_reserve_file(&self, op: &DiskIoOp) -> Option<u64> {
         match op {
             DiskIoOp::Write { file, offset, data } => {
@@ -494,7 +522,9 @@ impl FileSystemDiskBackend {
             DiskIoOp::Create { file, .. } | DiskIoOp::Fill { file, .. } => {
                 (file.is_segment() && self.reserve_file.is_released()).then_some(0)
             }
-            DiskIoOp::Replace { file, data } => file.stays_open().then_some(data.len() as u64),
+            DiskIoOp::Replace { file, data } => {
+                self.may_use_reserves(*file, data).then_some(data.len() as u64)
+            }
             DiskIoOp::Rename { .. } | DiskIoOp::Remove { .. } => Some(0),
             DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } | DiskIoOp::List | DiskIoOp::Volume => None,
         }

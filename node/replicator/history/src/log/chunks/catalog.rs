@@ -1,16 +1,19 @@
 //! The list of chunks. Their names say which operations they hold, so a start opens none of them.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX};
+use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX};
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::{
     DataFileName, DiskBackend, DiskError, DiskIoOp, DiskOpOutcome, FileInfo, StorageOpenError,
 };
 
-use super::damaged::file_of;
+use super::damaged::{check_whole, file_of};
+use super::data_of;
 use crate::log::durable_state::ReplicatorDurableState;
 
 /// A chunk on disk.
@@ -30,17 +33,31 @@ pub(in crate::log) struct ChunkCatalog {
 }
 
 impl ChunkCatalog {
-    /// Compares the files with the state, and removes those that a crash has left over.
+    /// Compares the files with the state, and removes those that a crash has left over. Also returns the cutoffs of the merged chunks
+    /// among them.
     pub(super) fn open(
         disk: &mut dyn DiskBackend,
         owner: MemberId,
         state: &ReplicatorDurableState,
-    ) -> Result<Self, StorageOpenError> {
+    ) -> Result<(Self, ExpiryCutoffs), StorageOpenError> {
         let sealed = state.before_segments().index;
         let mut row = Self::default();
         let mut reached = state.base.index;
         let mut left_over = Vec::new();
-        for chunk in chunks_among(list_files(disk)?) {
+        let mut files = chunks_among(list_files(disk)?);
+        let mut cutoffs = ExpiryCutoffs::new();
+        for merged in covering_chunks(&files) {
+            if let Some(head) = check_merged(disk, owner, state, &files, merged) {
+                cutoffs.merge(&head.cutoffs);
+                let covered = files.extract_if(.., |file| {
+                    *file != merged
+                        && merged.range.covers(file.range)
+                        && head_of(disk, file.range).is_none_or(|head| head.owner == owner.get())
+                });
+                left_over.extend(covered.map(|file| file.range));
+            }
+        }
+        for chunk in files {
             let ChunkRange { first, last } = chunk.range;
             let was_dropped = last <= state.base.index;
             // A chunk is written only once the state with its predecessor is on disk.
@@ -72,7 +89,7 @@ impl ChunkCatalog {
         for chunk in left_over {
             disk.execute(&DiskIoOp::Remove { file: file_of(chunk) })?;
         }
-        Ok(row)
+        Ok((row, cutoffs))
     }
 
     fn push_missing(&mut self, after: OperationIndex, last: OperationIndex) {
@@ -100,6 +117,35 @@ impl ChunkCatalog {
         }
     }
 
+    /// Puts a new file in place of the chunks that it covers. Returns those whose files have other names.
+    pub(super) fn replace(&mut self, file: StoredChunk) -> Vec<ChunkRange> {
+        let covered = self.overlapping(file.range);
+        if covered.len() < 2 {
+            self.resize(file.range, file.bytes);
+            return Vec::new();
+        }
+        let old: Vec<_> = self.chunks.drain(covered.clone()).collect();
+        self.bytes -= old.iter().map(|chunk| chunk.bytes).sum::<u64>();
+        self.bytes += file.bytes;
+        self.chunks.insert(covered.start, file);
+        old.iter().map(|chunk| chunk.range).collect()
+    }
+
+    /// The chunks that have any of these operations.
+    pub(in crate::log) fn overlapping_chunks(&self, range: ChunkRange) -> impl Iterator<Item = ChunkRange> {
+        self.chunks
+            .range(self.overlapping(range))
+            .map(|chunk| chunk.range)
+    }
+
+    /// The number of chunks whose last operation is in this range.
+    pub(in crate::log) fn count_ending_in(&self, range: ChunkRange) -> usize {
+        let end = self
+            .chunks
+            .partition_point(|chunk| chunk.range.last <= range.last);
+        end - self.overlapping(range).start
+    }
+
     /// The positions of the chunks that have any of these operations.
     fn overlapping(&self, range: ChunkRange) -> Range<usize> {
         let start = self
@@ -116,10 +162,7 @@ impl ChunkCatalog {
         if self.find(range.first).is_none() || self.find(range.last).is_none() {
             return Vec::new();
         }
-        self.chunks
-            .range(self.overlapping(range))
-            .map(|chunk| chunk.range)
-            .collect()
+        self.overlapping_chunks(range).collect()
     }
 
     /// Replaces the missing chunks that [cover](Self::covering) a file by that file and the gaps beside it. Returns these parts.
@@ -177,6 +220,45 @@ impl ChunkCatalog {
     pub(in crate::log) fn bytes(&self) -> u64 {
         self.bytes
     }
+}
+
+/// The files that cover others, and that no other covers.
+fn covering_chunks(files: &[StoredChunk]) -> Vec<StoredChunk> {
+    let mut outermost = files.to_vec();
+    outermost.sort_unstable_by_key(|file| (file.range.first, Reverse(file.range.last)));
+    let mut covering = Vec::new();
+    outermost.dedup_by(|later, earlier| {
+        let is_covered = earlier.range.covers(later.range);
+        covering.extend(is_covered.then_some(*earlier));
+        is_covered
+    });
+    covering.dedup();
+    covering
+}
+
+/// The head of a file that may replace those that it covers: expiry has written it, it is intact, and the history continues from its end.
+fn check_merged(
+    disk: &mut dyn DiskBackend,
+    owner: MemberId,
+    state: &ReplicatorDurableState,
+    files: &[StoredChunk],
+    merged: StoredChunk,
+) -> Option<ChunkHeader> {
+    let read = DiskIoOp::Read {
+        file: file_of(merged.range),
+        offset: 0,
+        length: usize::try_from(merged.bytes).ok()?.min(REWRITTEN_BYTES_MAX),
+    };
+    let bytes = data_of(disk.execute(&read)).ok()?;
+    let head = check_whole(&bytes, owner, merged.range).ok()?;
+    let last = merged.range.last;
+    let neighbours = files
+        .iter()
+        .filter(|file| **file != merged && (file.range.last == last || file.range.first - 1 == last));
+    let mut heads = neighbours.filter_map(|file| head_of(disk, file.range));
+    let is_continued = state.before_segments() == head.last
+        || heads.any(|other| [other.before, other.last].contains(&head.last));
+    (is_continued && !head.cutoffs.is_empty()).then_some(head)
 }
 
 pub(super) fn list_files(disk: &mut dyn DiskBackend) -> Result<Vec<FileInfo>, DiskError> {

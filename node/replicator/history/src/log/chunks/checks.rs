@@ -102,6 +102,12 @@ impl ChunkStore {
             }
             PendingChunkIntegrityCheck::Scrub(chunk) => {
                 let head = self.verification.check(self.owner, chunk, data_of(result));
+                // After damage, nothing vouches for the history of a chunk.
+                if let Ok(head) = &head
+                    && self.damaged.is_empty()
+                {
+                    self.carried_cutoffs.merge(&head.cutoffs);
+                }
                 self.checked(chunk.range, head.and_then(|head| self.manifest.check(&head)));
                 self.continue_scrub();
             }
@@ -217,6 +223,10 @@ impl ChunkStore {
                     read_head(chunk),
                 );
             }
+            return;
+        }
+        let is_being_merged = self.replacement.as_ref().is_some_and(|(new, _)| *new == chunk);
+        if is_being_merged || self.removals.contains(&chunk) {
             return;
         }
         // Only their files tell where missing chunks end.

@@ -39,7 +39,7 @@ pub(in crate::log) enum ChunkFileError {
     DivergedHistory,
     #[error("it was damaged before this start, and is not checked again yet")]
     DamagedBeforeStart,
-    #[error("it is older than an erasure")]
+    #[error("it is older than an erasure or an expiry")]
     Outdated,
 }
 

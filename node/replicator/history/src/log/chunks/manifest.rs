@@ -1,4 +1,4 @@
-//! The erasure manifest says which file is current for each chunk that an erasure may have replaced.
+//! The erasure manifest says which file is current for each chunk that an erasure or expiry may have replaced.
 //!
 //! An older file of such a chunk, as from a backup, is intact and has the same hashes. Only the manifest tells it from the current file.
 //! A chunk that is not listed has had one file, so any intact copy of it will do.
@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use raftlog_chunk::ChunkHeader;
-use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -52,7 +53,7 @@ impl ChunkFingerprint {
         Self::of(&ChunkHeader::decode(chunk).expect("the chunk is intact"))
     }
 
-    fn chunk(self) -> ChunkRange {
+    pub(in crate::log) fn chunk(self) -> ChunkRange {
         ChunkRange {
             first: OperationIndex(self.first),
             last: OperationIndex(self.last),
@@ -68,6 +69,10 @@ struct ErasureManifestRecord {
     files: Vec<ChunkFingerprint>,
     #[prost(message, optional, tag = "3")]
     announced: Option<ChunkFingerprint>,
+    #[prost(bytes = "vec", tag = "4")]
+    cutoffs: Vec<u8>,
+    #[prost(fixed64, tag = "5")]
+    cluster: u64,
 }
 
 impl ErasureManifestRecord {
@@ -119,6 +124,10 @@ pub(in crate::log) struct ErasureManifest {
     files: BTreeMap<ChunkRange, ChunkFingerprint>,
     /// The file that is about to replace a listed one. After a crash, the chunk may have either.
     announced: Option<ChunkFingerprint>,
+    /// The cutoffs of the announced holes. On a full disk, the state may lack them.
+    cutoffs: ExpiryCutoffs,
+    /// The cluster of `cutoffs`. After a recovery, their indexes may be those of other operations.
+    cluster: Option<ClusterId>,
     needs_write: bool,
     write: ErasureManifestWriteState,
 }
@@ -127,7 +136,11 @@ impl ErasureManifest {
     /// The manifest of a directory in whose chunks the erasures up to `erased_through` are applied.
     pub(super) fn load(disk: &mut dyn DiskBackend, owner: MemberId, erased_through: OperationIndex) -> Self {
         let record = ErasureManifestRecord::load(disk, owner).unwrap_or_default();
-        let mut manifest = Self::default();
+        let mut manifest = Self {
+            cutoffs: ExpiryCutoffs::decode(&record.cutoffs).unwrap_or_default(),
+            cluster: ClusterId::new(record.cluster),
+            ..Self::default()
+        };
         if record.complete_through < erased_through.0 {
             return manifest;
         }
@@ -158,8 +171,23 @@ impl ErasureManifest {
         self.complete_through.is_some()
     }
 
+    /// The last listed file with an operation of this chunk. It has another range if only one of them was merged.
     pub(super) fn get(&self, chunk: ChunkRange) -> Option<ChunkFingerprint> {
-        self.files.get(&chunk).copied()
+        let latest = ChunkRange {
+            first: chunk.last,
+            last: OperationIndex::MAX,
+        };
+        let (listed, file) = self.files.range(..=latest).next_back()?;
+        (listed.last >= chunk.first).then_some(*file)
+    }
+
+    /// The cutoffs of the holes that were announced in this cluster.
+    pub(super) fn cutoffs_in(&self, cluster: Option<ClusterId>) -> ExpiryCutoffs {
+        if self.cluster == cluster {
+            self.cutoffs.clone()
+        } else {
+            ExpiryCutoffs::new()
+        }
     }
 
     /// Checks that this is the head of its chunk's current file.
@@ -173,6 +201,21 @@ impl ErasureManifest {
 
     /// Makes this file the current one. The next write includes it.
     pub(in crate::log) fn insert(&mut self, file: ChunkFingerprint) {
+        while let Some(replaced) = self.get(file.chunk()) {
+            self.files.remove(&replaced.chunk());
+            // If a part of a merged chunk was put back, the files of its other parts stay outdated.
+            let before = (replaced.first < file.first).then(|| (replaced.first, file.first - 1));
+            let after = (file.last < replaced.last).then(|| (file.last + 1, replaced.last));
+            for (first, last) in before.into_iter().chain(after) {
+                let rest = ChunkFingerprint {
+                    first,
+                    last,
+                    bytes: 0,
+                    crc: 0,
+                };
+                self.files.insert(rest.chunk(), rest);
+            }
+        }
         self.files.insert(file.chunk(), file);
         self.announced = None;
     }
@@ -189,6 +232,21 @@ impl ErasureManifest {
         }
     }
 
+    /// Like [`ErasureManifest::announce`], for a file with new holes and a complete manifest. Later erasures do not look for expired
+    /// operations, so the manifest has to keep the older files out.
+    pub(in crate::log) fn announce_holes(
+        &mut self,
+        file: ChunkFingerprint,
+        cutoffs: &ExpiryCutoffs,
+        cluster: Option<ClusterId>,
+    ) {
+        self.cutoffs = self.cutoffs_in(cluster);
+        self.cutoffs.merge(&cutoffs.limited_to(file.chunk().last));
+        self.cluster = cluster;
+        self.announced = Some(file);
+        self.needs_write = true;
+    }
+
     /// The erasures up to this index replace no further chunk.
     pub(in crate::log) fn advance(&mut self, through: OperationIndex) {
         if self.is_complete() {
@@ -199,6 +257,11 @@ impl ErasureManifest {
     /// Every chunk that the erasures up to this index have replaced is listed.
     pub(in crate::log) fn complete(&mut self, through: OperationIndex) {
         self.complete_through = self.complete_through.max(Some(through));
+        self.needs_write = true;
+    }
+
+    /// Has a complete manifest written again.
+    pub(in crate::log) fn request_write(&mut self) {
         self.needs_write = true;
     }
 
@@ -229,6 +292,8 @@ impl ErasureManifest {
                 .0,
             files: self.files.values().copied().collect(),
             announced: self.announced,
+            cutoffs: self.cutoffs.encode(),
+            cluster: self.cluster.map_or(0, ClusterId::get),
         };
         self.needs_write = false;
         self.write = ErasureManifestWriteState::InFlight;

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raftlog_chunk::REWRITTEN_BYTES_MAX;
 use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError};
 
@@ -44,11 +45,11 @@ enum ChunkIoTask {
 }
 
 impl ChunkIoTask {
-    /// Whether the task depends on the contents of this chunk.
+    /// Whether the task depends on the contents of a chunk in this range.
     fn reads(&self, chunk: ChunkRange) -> bool {
         match self {
-            Self::Read(_, own, _) => *own == chunk,
-            Self::Check(check) => check.chunk() == Some(chunk),
+            Self::Read(_, own, _) => chunk.covers(*own),
+            Self::Check(check) => check.chunk().is_some_and(|own| chunk.covers(own)),
             Self::StoreManifest | Self::Remove | Self::Invalidated(_) => false,
         }
     }
@@ -70,10 +71,12 @@ pub(super) struct ChunkStore {
     damaged: BTreeMap<ChunkRange, ChunkFileError>,
     /// Damage that is yet to be logged.
     pub(super) findings: Vec<DamagedChunk>,
-    /// Dropped chunks whose files still exist. The first is being removed.
+    /// Cutoffs that were found with the chunks, and that the log has yet to take.
+    pub(super) carried_cutoffs: ExpiryCutoffs,
+    /// Dropped and merged chunks whose files still exist. The first is being removed.
     removals: VecDeque<ChunkRange>,
     in_flight: BTreeMap<DiskOpId, ChunkIoTask>,
-    /// The chunk that an erasure is replacing, and the tasks that wait for it. A table of the old file does not fit the new one.
+    /// The range whose new file is being written, and the tasks that wait for it. A table of the old file does not fit the new one.
     replacement: Option<(ChunkRange, Vec<ChunkIoTask>)>,
     /// Operations that are yet to be passed to the disk.
     pub(super) ops: Vec<(DiskOpId, DiskIoOp)>,
@@ -94,7 +97,7 @@ impl ChunkStore {
         owner: MemberId,
         state: &ReplicatorDurableState,
     ) -> Result<Self, StorageOpenError> {
-        let catalog = ChunkCatalog::open(disk, owner, state)?;
+        let (catalog, carried_cutoffs) = ChunkCatalog::open(disk, owner, state)?;
         let missing: Vec<_> = catalog.iter().filter(|chunk| chunk.bytes == 0).collect();
         let sealed = state.sealed.unwrap_or(SealedHistoryState::through(state.base));
         // An erasure is sealed a moment before it counts as carried out.
@@ -113,6 +116,7 @@ impl ChunkStore {
             tables: ChunkBlockIndexCache::default(),
             damaged: BTreeMap::new(),
             findings: Vec::new(),
+            carried_cutoffs,
             removals: VecDeque::new(),
             in_flight: BTreeMap::new(),
             replacement: None,
@@ -123,6 +127,9 @@ impl ChunkStore {
             stray: None,
             deferred_reads: None,
         };
+        chunks
+            .carried_cutoffs
+            .merge(&chunks.manifest.cutoffs_in(state.cluster));
         if let Some(chunk) = chunks.catalog.find(sealed.damaged) {
             chunks
                 .damaged
@@ -246,15 +253,26 @@ impl ChunkStore {
 
     /// Removes the chunks up to a base that is on disk.
     pub(super) fn drop_through(&mut self, base: OperationIndex) {
-        let is_removing = !self.removals.is_empty();
         while let Some(chunk) = self.catalog.pop_through(base) {
-            self.damaged.remove(&chunk.range);
             self.manifest.remove(chunk.range);
-            self.removals.push_back(chunk.range);
+            self.remove_files([chunk.range]);
         }
-        if !is_removing {
+    }
+
+    /// Removes the files of chunks that have left the catalog.
+    pub(super) fn remove_files(&mut self, chunks: impl IntoIterator<Item = ChunkRange>) {
+        let was_removing = self.is_removing();
+        for chunk in chunks {
+            self.damaged.remove(&chunk);
+            self.removals.push_back(chunk);
+        }
+        if !was_removing {
             self.remove_next();
         }
+    }
+
+    pub(super) fn is_removing(&self) -> bool {
+        !self.removals.is_empty()
     }
 
     /// The number of bytes that a read of the whole chunk asks for.
@@ -265,7 +283,7 @@ impl ChunkStore {
             .min(REWRITTEN_BYTES_MAX)
     }
 
-    /// Holds back all reads of a chunk until [`ChunkStore::end_replacement`].
+    /// Holds back all reads of the chunks in this range until [`ChunkStore::end_replacement`].
     pub(super) fn begin_replacement(&mut self, chunk: ChunkRange) {
         let overtaken: Vec<_> = self
             .in_flight
@@ -278,11 +296,12 @@ impl ChunkStore {
         self.replacement = Some((chunk, Vec::new()));
     }
 
-    /// Takes the new length of the chunk, or `None` if it has stayed as it was.
+    /// Takes the length of the new file, or `None` if it was not written.
     pub(super) fn end_replacement(&mut self, bytes: Option<u64>) {
         let (chunk, waiting) = self.replacement.take().expect("a chunk is being replaced");
         if let Some(bytes) = bytes {
-            self.catalog.resize(chunk, bytes);
+            let merged = self.catalog.replace(StoredChunk { range: chunk, bytes });
+            self.remove_files(merged);
             self.tables = ChunkBlockIndexCache::default();
         }
         for task in waiting {
@@ -292,7 +311,10 @@ impl ChunkStore {
 
     fn restart_task(&mut self, task: &ChunkIoTask) {
         match *task {
-            ChunkIoTask::Read(read, chunk, _) => self.read(read, chunk),
+            ChunkIoTask::Read(read, chunk, _) => {
+                let merged = self.catalog.find(read.first);
+                self.read(read, merged.map_or(chunk, |merged| merged.range));
+            }
             ChunkIoTask::Check(PendingChunkIntegrityCheck::Scrub(_)) => self.continue_scrub(),
             // A later tick repeats it.
             ChunkIoTask::Check(_) => {}

@@ -66,7 +66,8 @@ impl ChunkVerificationProgress {
         // An erasure may have made the chunk longer.
         self.unverified_bytes = self.unverified_bytes.saturating_sub(chunk.bytes);
         let head = check_whole(&bytes?, owner, chunk.range)?;
-        if expected.is_some_and(|expected| expected != head.last) {
+        // The chunk ends later if it was merged with one that is checked.
+        if expected.is_some_and(|expected| expected.index == head.last.index && expected != head.last) {
             return Err(ChunkFileError::DivergedHistory);
         }
         self.expected = Some(head.before);

@@ -19,7 +19,7 @@ use crate::log::ReplicatorLog;
 use crate::log::chunks::{ChunkFileError, ChunkFingerprint, check_head, data_of, file_of};
 use crate::log::compression::{ChunkCompressionJob, ChunkCompressionJobKind};
 
-/// ID of the operations that read and replace a chunk. It is next to [`ERASE_CHUNK`](super::ERASE_CHUNK).
+/// ID of the operations that read and replace a chunk. It is next to [`REWRITE_CHUNK`](crate::log::rewriting::REWRITE_CHUNK).
 pub(in crate::log) const AUDIT_CHUNK: DiskOpId = DiskOpId(u64::MAX - 4);
 /// Without a manifest, reads of chunks wait for the audit, but only this many ticks: a long history must not be unavailable for hours.
 const READ_DEFERRAL_TICKS_MAX: u64 = 5;
@@ -74,8 +74,8 @@ pub(in crate::log) struct InspectedChunk {
     rewritten: Option<Bytes>,
     /// The file with the mask applied.
     file: ChunkFingerprint,
-    /// Only a chunk with tombstones can have had an earlier file.
-    has_tombstones: bool,
+    /// Only a chunk with tombstones or holes can have had an earlier file.
+    may_be_rewritten: bool,
 }
 
 /// Finds the erasures in a chunk, and applies those of the mask.
@@ -108,7 +108,7 @@ pub(in crate::log) fn inspect(
         erasures,
         rewritten,
         file,
-        has_tombstones,
+        may_be_rewritten: has_tombstones || !head.cutoffs.is_empty(),
     })
 }
 
@@ -240,6 +240,7 @@ impl ReplicatorLog {
     pub(super) fn audit_next_chunk(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         self.begin_audit_when_due();
         while !self.erasures.is_replacing()
+            && self.rewrite.is_none()
             && let Some(audit) = &mut self.erasures.audit
             && matches!(audit.step, ErasureAuditStep::NextChunk)
         {
@@ -369,7 +370,8 @@ impl ReplicatorLog {
             return;
         }
         let was_outdated = self.chunks.problem_of(chunk) == Some(&ChunkFileError::Outdated);
-        if inspected.has_tombstones || was_outdated {
+        self.repeat_expiry_from(chunk);
+        if inspected.may_be_rewritten || was_outdated {
             self.chunks.manifest.insert(inspected.file);
         }
         if was_outdated {

@@ -25,7 +25,6 @@ use crate::effect::{LogStorageNotice, ReplicatorLogEffect, ReplicatorLogEffectSi
 pub(super) use audit::AUDIT_CHUNK;
 use audit::ErasureAudit;
 pub(super) use pending::PendingErasures;
-pub(super) use replacing::ERASE_CHUNK;
 use replacing::ErasureChunkRewriteState;
 use search::ErasureChunkSearch;
 
@@ -158,6 +157,7 @@ impl ReplicatorLog {
     /// Begins or continues a pass and an audit. Between two chunks of the audit, the pass goes first.
     pub(super) fn erase_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         self.continue_audited_chunk(effects);
+        self.continue_rewrite(effects);
         self.continue_pass(effects);
         self.audit_next_chunk(effects);
     }
@@ -217,7 +217,10 @@ impl ReplicatorLog {
             .audit
             .as_ref()
             .is_some_and(ErasureAudit::is_within_chunk);
+        // The files that a merged chunk covers have the data too.
+        let is_expiring = self.rewrite.is_some() || self.chunks.is_removing();
         if is_auditing
+            || is_expiring
             || !matches!(
                 self.sealing,
                 ChunkSealingState::NotBegun | ChunkSealingState::Open(_)

@@ -1,22 +1,14 @@
-//! The part of a pass that replaces chunks, one at a time. So it needs memory and free space for one chunk.
+//! The part of a pass that [rewrites](crate::log::rewriting) chunks, one at a time.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use bytes::Bytes;
-use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
-use raftlog_storage::{DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
 use super::{LogErasurePhase, LogErasureState};
-use crate::effect::{ReplicatorLogEffect, ReplicatorLogEffectSink};
+use crate::effect::ReplicatorLogEffectSink;
 use crate::log::ReplicatorLog;
-use crate::log::chunks::{ChunkFileError, ChunkFingerprint, data_of, file_of};
-use crate::log::compression::{ChunkCompressionJob, ChunkCompressionJobKind};
-
-/// ID of the operations that read and replace a chunk. It is next to [`STORE_CHUNK`](crate::log::sealing::STORE_CHUNK).
-pub(in crate::log) const ERASE_CHUNK: DiskOpId = DiskOpId(u64::MAX - 3);
+use crate::log::rewriting::{ChunkRewrite, ChunkRewritePurpose};
 
 #[derive(Debug)]
 pub(super) struct ErasureChunkRewriteState {
@@ -28,19 +20,10 @@ pub(super) struct ErasureChunkRewriteState {
     has_met_damage: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy)]
 enum ErasureChunkRewritePhase {
     Searching,
-    #[default]
-    NextChunk,
-    Reading(ChunkRange),
-    ToRewrite(ChunkRange, Bytes),
-    /// Has the fingerprint of the file that was read.
-    Rewriting(ChunkFingerprint),
-    ToStore(ChunkRange, Bytes),
-    Storing(ChunkRange, Bytes),
-    /// The disk had no space for the new file.
-    LacksSpace(ChunkRange, Bytes),
+    Rewriting,
     StoringManifest,
 }
 
@@ -68,10 +51,12 @@ impl LogErasureState {
         if let Some(audit) = &mut self.audit {
             audit.retry();
         }
-        if let Some(LogErasurePhase::Replacing(replacing)) = &mut self.pass
-            && let ErasureChunkRewritePhase::LacksSpace(chunk, bytes) = &replacing.step
-        {
-            replacing.step = ErasureChunkRewritePhase::ToStore(*chunk, bytes.clone());
+    }
+
+    /// A rewrite has met a damaged chunk.
+    pub(in crate::log) fn note_damage(&mut self) {
+        if let Some(LogErasurePhase::Replacing(replacing)) = &mut self.pass {
+            replacing.has_met_damage = true;
         }
     }
 }
@@ -86,49 +71,54 @@ impl ReplicatorLog {
     }
 
     /// Takes the result of [`ReplicatorLogEffect::Search`].
-    pub fn searched(&mut self, chunks: BTreeSet<ChunkRange>) {
+    pub fn searched(&mut self, mut chunks: BTreeSet<ChunkRange>) {
+        let through = self.erasures.replacing().through;
+        // The index of subjects has forgotten the expired operations that these chunks still have.
+        let unindexed = self
+            .unfinished_expiry()
+            .flat_map(|range| self.chunks.catalog().overlapping_chunks(range));
+        chunks.extend(unindexed.filter(|chunk| {
+            let mut erasures = self.erasures.pending.through(through);
+            erasures.any(|erasure| erasure.may_select_in(chunk.first, chunk.last))
+        }));
         let replacing = self.erasures.replacing();
         replacing.chunks = chunks;
-        replacing.step = ErasureChunkRewritePhase::NextChunk;
+        replacing.step = ErasureChunkRewritePhase::Rewriting;
     }
 
     pub(super) fn continue_replacing(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
-        let step = match std::mem::take(&mut self.erasures.replacing().step) {
-            ErasureChunkRewritePhase::NextChunk => {
-                let Some(chunk) = self.erasures.replacing().chunks.pop_first() else {
-                    return self.end_replacing();
-                };
-                let read = DiskIoOp::Read {
-                    file: file_of(chunk),
-                    offset: 0,
-                    length: self.chunks.length_of(chunk),
-                };
-                effects.push(ReplicatorLogEffect::Disk(ERASE_CHUNK, read));
-                ErasureChunkRewritePhase::Reading(chunk)
+        let replacing = self.erasures.replacing();
+        match replacing.step {
+            ErasureChunkRewritePhase::Rewriting if self.rewrite.is_none() => {
+                match replacing.chunks.pop_first() {
+                    Some(chunk) => self.begin_rewrite(ChunkRewritePurpose::Erasure, None, chunk, effects),
+                    None => self.end_replacing(),
+                }
             }
-            ErasureChunkRewritePhase::ToRewrite(chunk, bytes) => {
-                let mask = Arc::clone(self.erasures.pending.mask());
-                let file = ChunkFingerprint::of_intact(&bytes);
-                effects.push(ReplicatorLogEffect::Compress(ChunkCompressionJob(
-                    ChunkCompressionJobKind::Rewrite { chunk, bytes, mask },
-                )));
-                ErasureChunkRewritePhase::Rewriting(file)
-            }
-            ErasureChunkRewritePhase::ToStore(chunk, bytes) if self.chunks.manifest.is_stored() => {
-                self.chunks.begin_replacement(chunk);
-                effects.push(ReplicatorLogEffect::Disk(
-                    ERASE_CHUNK,
-                    DiskIoOp::Replace {
-                        file: file_of(chunk),
-                        data: bytes.clone(),
-                    },
-                ));
-                ErasureChunkRewritePhase::Storing(chunk, bytes)
-            }
-            ErasureChunkRewritePhase::StoringManifest => return self.seal_once_recorded(),
-            waiting => waiting,
+            ErasureChunkRewritePhase::StoringManifest => self.seal_once_recorded(),
+            ErasureChunkRewritePhase::Searching | ErasureChunkRewritePhase::Rewriting => {}
+        }
+    }
+
+    /// Whether expiry may begin a chunk. An erasure goes first, unless it waits for the space that expiry frees.
+    pub(in crate::log) fn may_rewrite_for_expiry(&self) -> bool {
+        let is_free = match self.erasures.pass {
+            Some(LogErasurePhase::Replacing(_)) => self
+                .rewrite
+                .as_deref()
+                .is_some_and(ChunkRewrite::is_waiting_for_space),
+            Some(LogErasurePhase::RollingSegment) => self.rewrite.is_none() && self.is_disk_full(),
+            Some(LogErasurePhase::Sealing(_)) | None => self.rewrite.is_none(),
         };
-        self.erasures.replacing().step = step;
+        is_free && self.erasures.audit.is_none()
+    }
+
+    /// Lets a pass that waits for space search its chunks again later, because expiry may merge them.
+    pub(in crate::log) fn interrupt_erasure(&mut self) {
+        if self.erasures.is_replacing() {
+            self.rewrite = None;
+            self.erasures.pass = Some(LogErasurePhase::RollingSegment);
+        }
     }
 
     fn end_replacing(&mut self) {
@@ -160,65 +150,6 @@ impl ReplicatorLog {
         if let Some(audit) = &mut self.erasures.audit {
             for erasure in self.erasures.pending.through(through) {
                 audit.collect(erasure);
-            }
-        }
-    }
-
-    /// Takes the result of [`ERASE_CHUNK`]. An error is fatal.
-    pub(in crate::log) fn erasure_disk_done(
-        &mut self,
-        result: Result<DiskOpOutcome, DiskError>,
-    ) -> Result<(), DiskError> {
-        let replacing = self.erasures.replacing();
-        match std::mem::take(&mut replacing.step) {
-            ErasureChunkRewritePhase::Reading(chunk) => {
-                // An outdated file would pass for current once it was rewritten, although it lacks earlier erasures.
-                let current =
-                    data_of(result).and_then(|bytes| self.chunks.current_head(chunk, &bytes).map(|_| bytes));
-                match current {
-                    Ok(bytes) => replacing.step = ErasureChunkRewritePhase::ToRewrite(chunk, bytes),
-                    Err(problem) => self.rewritten(chunk, Err(problem)),
-                }
-            }
-            ErasureChunkRewritePhase::Storing(chunk, bytes) => {
-                self.chunks
-                    .end_replacement(result.is_ok().then_some(bytes.len() as u64));
-                if result.is_ok() {
-                    self.chunks.manifest.insert(ChunkFingerprint::of_intact(&bytes));
-                }
-                plant!(FullDiskSkipsChunk, return Ok(()));
-                self.lacks_space_for_chunk = result.is_err();
-                match result {
-                    Ok(_) => {}
-                    Err(error) if error.kind == DiskErrorKind::Full => {
-                        replacing.step = ErasureChunkRewritePhase::LacksSpace(chunk, bytes);
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-            _ => unreachable!("a pass waits for the disk"),
-        }
-        Ok(())
-    }
-
-    /// Takes the new bytes of a chunk, or `None` if the erasures were already applied to it.
-    pub(in crate::log) fn rewritten(
-        &mut self,
-        chunk: ChunkRange,
-        result: Result<Option<Bytes>, ChunkFileError>,
-    ) {
-        let replacing = self.erasures.replacing();
-        match (std::mem::take(&mut replacing.step), result) {
-            (_, Ok(Some(bytes))) => {
-                self.chunks.manifest.announce(ChunkFingerprint::of_intact(&bytes));
-                replacing.step = ErasureChunkRewritePhase::ToStore(chunk, bytes);
-            }
-            // This pass may have replaced it before a crash.
-            (ErasureChunkRewritePhase::Rewriting(file), Ok(None)) => self.chunks.manifest.insert(file),
-            (_, Ok(None)) => unreachable!("a pass waits for its rewrite"),
-            (_, Err(problem)) => {
-                replacing.has_met_damage = true;
-                self.chunks.checked(chunk, Err(problem));
             }
         }
     }

@@ -72,6 +72,11 @@ impl<'a> OfflineReplicatorLog<'a> {
         self.state.commit.index
     }
 
+    /// Whether any operation has expired.
+    pub fn has_cutoffs(&self) -> bool {
+        !self.log.expiry().cutoffs().is_empty()
+    }
+
     /// Reads all chunks, and returns those that are damaged or missing, the oldest first.
     pub fn damaged_chunks(&mut self) -> Result<Vec<ChunkRange>, OfflineReplicatorLogError> {
         if let Some(sealed) = &mut self.state.sealed {
@@ -85,19 +90,25 @@ impl<'a> OfflineReplicatorLog<'a> {
         Ok(damaged)
     }
 
-    /// The position of an operation; `None` if it is outside the history, or if damage hides it.
+    /// The position of an operation; `None` if it is outside the history, or if damage or a hole hides it.
     pub fn position(
         &mut self,
         index: OperationIndex,
     ) -> Result<Option<TimestampedLogPosition>, OfflineReplicatorLogError> {
         if let Some(operation) = self.read_intact(index, index)?.first() {
-            return Ok(Some(TimestampedLogPosition::of(operation)));
+            return Ok((operation.index == index).then(|| TimestampedLogPosition::of(operation)));
         }
         let recorded = [self.state.base, self.state.before_segments()];
         let mut known = recorded.into_iter().chain(self.start_of_chunk_after(index));
         Ok(known
             .find(|known| known.index == index)
             .map(TimestampedLogPosition::from))
+    }
+
+    /// Whether an operation is in a hole that ends later, so that its hashes are gone.
+    pub fn is_inside_hole(&mut self, index: OperationIndex) -> Result<bool, OfflineReplicatorLogError> {
+        let found = self.read_intact(index, index)?;
+        Ok(found.first().is_some_and(|hole| hole.index > index))
     }
 
     /// Some operations from `first` up to `last`; none if `first` is outside the history, or if the read meets damage.

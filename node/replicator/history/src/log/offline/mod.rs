@@ -3,9 +3,13 @@
 mod inspection;
 mod shared;
 
+use std::sync::Arc;
+
 use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption};
+use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 use raftlog_storage::{
@@ -19,6 +23,7 @@ use super::chain::TimestampedLogPosition;
 use super::chunks::{DamagedChunk, ErasureManifest, StoredChunk};
 use super::compression::UnwrittenChunk;
 use super::durable_state::{ReplicatorDurableState, SealedHistoryState};
+use super::expiry::ExpiryProgress;
 use super::record::OperationRecord;
 use super::request::{DiskReadPurpose, DiskReadRequest};
 use crate::effect::ReplicatorLogDiskEvent;
@@ -114,6 +119,9 @@ pub struct HistoryDirectoryWriter {
     attributes_from: OperationIndex,
     last_time: UnixMicros,
     last_erasure: OperationIndex,
+    /// The hole after the operations in `builder`, which the next hole would extend.
+    open_hole: Option<LogOperation>,
+    cutoffs: ExpiryCutoffs,
 }
 
 impl HistoryDirectoryWriter {
@@ -127,24 +135,49 @@ impl HistoryDirectoryWriter {
             attributes_from: OperationIndex(0),
             last_time: UnixMicros(0),
             last_erasure: OperationIndex(0),
+            open_hole: None,
+            cutoffs: ExpiryCutoffs::new(),
         }
     }
 
-    /// Adds the next operation.
+    /// Takes the cutoffs of the holes that follow.
+    pub fn carry_cutoffs(&mut self, cutoffs: &ExpiryCutoffs) {
+        self.cutoffs.merge(cutoffs);
+    }
+
+    /// Adds the next operation or hole. Consecutive holes become one.
     pub fn push(
         &mut self,
         disk: &mut dyn DiskBackend,
-        operation: LogOperation,
+        mut operation: LogOperation,
     ) -> Result<(), OfflineReplicatorLogError> {
-        if operation.attributes.is_some() && self.builder.last().attributes_hash == 0 {
-            self.attributes_from = operation.index;
+        if operation.attributes.is_some() && self.last().attributes_hash == 0 {
+            self.attributes_from = operation.first_index();
         }
         self.last_time = TimestampedLogPosition::of(&operation).time;
         if ErasureSelection::of(&operation).is_some() {
             self.last_erasure = operation.index;
         }
+        if let Some(record) = operation.expiry_record() {
+            self.carry_cutoffs(&record.cutoffs);
+        }
+        if operation.is_hole() {
+            let earlier = self.open_hole.take().map_or(0, |hole| hole.expired_operations);
+            operation.expired_operations = operation.expired_operations.saturating_add(earlier);
+            self.open_hole = Some(operation);
+            return Ok(());
+        }
+        self.end_hole(disk)?;
         self.builder.push(operation)?;
         self.store_if_full(disk)
+    }
+
+    fn end_hole(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineReplicatorLogError> {
+        if let Some(hole) = self.open_hole.take() {
+            self.builder.push(hole)?;
+            self.store_if_full(disk)?;
+        }
+        Ok(())
     }
 
     /// Adds the next `operations` as a block of another chunk, which is known to expand to them.
@@ -158,7 +191,7 @@ impl HistoryDirectoryWriter {
         if block.before.attributes_hash == 0
             && let Some(first) = operations.iter().find(|it| it.attributes.is_some())
         {
-            self.attributes_from = first.index;
+            self.attributes_from = first.first_index();
         }
         if let Some(last) = operations.last() {
             self.last_time = TimestampedLogPosition::of(last).time;
@@ -166,6 +199,10 @@ impl HistoryDirectoryWriter {
         if let Some(erasure) = operations.iter().rfind(|it| ErasureSelection::of(it).is_some()) {
             self.last_erasure = erasure.index;
         }
+        for record in operations.iter().filter_map(LogOperation::expiry_record) {
+            self.carry_cutoffs(&record.cutoffs);
+        }
+        self.end_hole(disk)?;
         self.builder.end_block()?;
         self.store_if_full(disk)?;
         self.builder.push_block(block, stored);
@@ -174,7 +211,9 @@ impl HistoryDirectoryWriter {
 
     /// The position that the next operation follows.
     pub fn last(&self) -> OperationPosition {
-        self.builder.last()
+        self.open_hole
+            .as_ref()
+            .map_or(self.builder.last(), LogOperation::position)
     }
 
     /// The operations so far count as executed. Without this call, the replicator executes them all.
@@ -205,8 +244,12 @@ impl HistoryDirectoryWriter {
     }
 
     fn state(&self, cluster: ClusterId) -> ReplicatorDurableState {
-        let last = self.builder.last();
+        let last = self.last();
+        let mut expiry = ExpiryProgress::default();
+        expiry.raise(&self.cutoffs.limited_to(last.index));
+        plant!(CutoffsBeyondFork, expiry.raise(&self.cutoffs));
         ReplicatorDurableState {
+            expiry: Arc::new(expiry),
             cluster: Some(cluster),
             base: self.base,
             commit: last,
@@ -229,6 +272,7 @@ impl HistoryDirectoryWriter {
         node: NodeNumber,
         state: &ReplicatorDurableState,
     ) -> Result<(), OfflineReplicatorLogError> {
+        self.end_hole(disk)?;
         if !self.builder.is_empty() {
             self.store_chunk(disk)?;
         }
@@ -250,6 +294,7 @@ impl HistoryDirectoryWriter {
     }
 
     fn store_chunk(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineReplicatorLogError> {
+        self.builder.carry_cutoffs(&self.cutoffs);
         let next = ChunkBuilder::after(self.builder.last());
         let chunk = UnwrittenChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
         disk.execute(&chunk.store())?;

@@ -3,12 +3,13 @@
 //!
 //! The old directory never changes, and the new one counts only once it has an identity file. So a crash costs nothing but time.
 //!
-//! All erasures that the old directory has committed are applied to the new one, also those after the fork.
+//! All erasures that the old directory has committed are applied to the new one, also those after the fork. So are its cutoffs,
+//! up to the fork.
 
 use raftlog_chunk::ChunkBuilder;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
-use raftlog_replicate_log::{ChunkRange, OperationPosition};
+use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp, DiskOpOutcome};
 
@@ -26,6 +27,9 @@ pub struct HistoryForkPoint {
     pub index: OperationIndex,
     /// The running hash that the recovered cluster has there.
     pub running_hash: u64,
+    /// The position before the log of the recovered node. A hole around the fork has no hashes there, so the history ends here instead, or
+    /// before the hole. `None` if it is unknown or not needed.
+    pub node_log_start: Option<OperationPosition>,
 }
 
 /// Whether the shared operations still count as executed.
@@ -73,18 +77,38 @@ pub fn keep_shared(
     };
     remove_chunks(new)?;
     let mut writer = take_whole_chunks(&mut old, new, fork.index, link)?;
-    loop {
-        let operations = old.read_intact(writer.builder.last().index + 1, fork.index)?;
-        if operations.is_empty() {
-            break;
-        }
-        for operation in operations {
-            writer.push(new, operation)?;
-        }
-    }
+    writer.carry_cutoffs(old.log.expiry().cutoffs());
+    take_operations(&mut old, new, &mut writer, fork)?;
     let state = continued(&old.state, writer.state(cluster), executions);
     writer.finish_with(new, old.node, &state)?;
     Ok(TruncateAtForkOutcome::Through(state.commit.index))
+}
+
+/// Continues the new history up to the fork, or as far as it can.
+fn take_operations(
+    old: &mut OfflineReplicatorLog<'_>,
+    new: &mut dyn DiskBackend,
+    writer: &mut HistoryDirectoryWriter,
+    fork: HistoryForkPoint,
+) -> Result<(), OfflineReplicatorLogError> {
+    loop {
+        let mut operations = old.read_intact(writer.last().index + 1, fork.index)?;
+        if operations.is_empty() {
+            return Ok(());
+        }
+        let around_fork = operations.pop_if(|hole| hole.index > fork.index);
+        for operation in operations {
+            writer.push(new, operation)?;
+        }
+        if let Some(first) = around_fork.as_ref().map(LogOperation::first_index) {
+            // The old cluster has committed everything before the node's log, so the lineage vouches for that position.
+            let end = fork
+                .node_log_start
+                .filter(|end| (first..=fork.index).contains(&end.index));
+            let shortened = end.map(|end| LogOperation::hole(first, end, writer.last_time));
+            return shortened.map_or(Ok(()), |hole| writer.push(new, hole));
+        }
+    }
 }
 
 /// Removes the chunks of an interrupted call. Writing over a link would change the old directory.
