@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio_util::sync::CancellationToken;
 
+use super::expiry::{PrefixExtentCache, cutoff_of};
 use super::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
@@ -27,6 +29,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub(super) struct SubjectIndexFile {
     pub(super) path: PathBuf,
     pub(super) reader: IndexFileReader<File>,
+    pub(super) extents: PrefixExtentCache,
 }
 
 /// Why a file was not written.
@@ -81,6 +84,7 @@ impl SubjectIndexFile {
         let bytes = file.metadata()?.len();
         Ok(Self {
             path: path.to_owned(),
+            extents: PrefixExtentCache::default(),
             reader: IndexFileReader::open(file, bytes)?,
         })
     }
@@ -99,19 +103,48 @@ impl SubjectIndexFile {
         })
     }
 
-    /// Merges consecutive files, and leaves out the operations before `first`.
+    /// The number of its subjects, and about its length, without the expired operations.
+    fn kept_size(&self, cutoffs: &ExpiryCutoffs) -> Result<(u64, u64), IndexFileReadError> {
+        if !self.has_expired(cutoffs)? {
+            return Ok((self.reader.subjects(), self.reader.bytes()));
+        }
+        let mut entries = self.reader.entries()?;
+        let mut previous = Vec::new();
+        let mut subjects = 0;
+        let mut kept = 0;
+        let mut all = 0;
+        while let Some((subject, index)) = entries.current() {
+            all += 1;
+            if index > cutoff_of(cutoffs, subject) {
+                kept += 1;
+                subjects += u64::from(subject != previous);
+                subject.clone_into(&mut previous);
+            }
+            entries.advance()?;
+        }
+        Ok((subjects, kept * self.reader.bytes().div_ceil(u64::max(all, 1))))
+    }
+
+    /// Merges consecutive files, and leaves out the operations that are before `first`, or have expired.
     pub(super) fn merged(
         directory: &Path,
         files: &[Arc<Self>],
         first: OperationIndex,
+        cutoffs: &ExpiryCutoffs,
         stopping: &CancellationToken,
     ) -> Result<Self, IndexFileWriteError> {
         let last = files.last().expect("there is a file").reader.coverage().last;
         let coverage = IndexFileCoverage { first, last };
-        let bytes = files.iter().map(|file| file.reader.bytes()).sum();
-        let subjects = files.iter().map(|file| file.reader.subjects());
-        let subjects = subjects.fold(0, u64::saturating_add);
+
         let damaged = |at: usize| move |why| IndexFileWriteError::Input(Arc::clone(&files[at]), why);
+        let mut subjects = 0_u64;
+        let mut bytes = 0;
+        for (at, file) in files.iter().enumerate() {
+            let (kept_subjects, kept_bytes) = file.kept_size(cutoffs).map_err(damaged(at))?;
+            subjects = subjects.saturating_add(kept_subjects);
+            bytes += kept_bytes;
+        }
+        let highest_cutoff = cutoffs.highest();
         create(directory, coverage, bytes, |out| {
             let mut writer = IndexFileWriter::new(out, coverage, subjects);
             let mut inputs = Vec::new();
@@ -122,7 +155,7 @@ impl SubjectIndexFile {
                 let heads = inputs.iter().enumerate();
                 let next = heads.filter_map(|(at, input)| Some((input.current()?, at))).min();
                 let Some(((subject, index), at)) = next else { break };
-                if index >= first {
+                if index >= first && (index > highest_cutoff || index > cutoff_of(cutoffs, subject)) {
                     writer.add(subject, index, inputs[at].time())?;
                 }
                 inputs[at].advance().map_err(damaged(at))?;

@@ -19,6 +19,7 @@ impl SubjectIndex {
 impl SubjectIndexInner {
     /// `None` if the page depends on a gap. The oldest part comes first: it is the largest, so it sets an early end for the others.
     fn list(&self, mut page: SubjectListPage) -> Option<SubjectListPage> {
+        page.omit_expired(self.cutoffs());
         let mut next = *page.operations.start();
         while page.operations.contains(&next) {
             let part = match self.parts().locate(next) {

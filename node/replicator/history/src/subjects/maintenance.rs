@@ -102,7 +102,8 @@ impl SubjectIndexInner {
                     .map(LogOperation::position),
             };
             match in_log {
-                Some(position) if position == last => {
+                // An operation inside a hole has no hashes to compare.
+                Some(position) if position == last || position.index > last.index => {
                     described_from = first;
                     self.parts_mut().insert(SubjectIndexSegment::File(Arc::new(file)));
                 }
@@ -138,6 +139,9 @@ impl SubjectIndexInner {
                 self.announce();
             } else {
                 self.add(&operations);
+                if let Some(hole) = operations.iter().rfind(|operation| operation.is_hole()) {
+                    self.subscriptions.missed(hole.index);
+                }
                 self.subscriptions.committed(&operations);
             }
             let indexed = self.parts().head.last.index;
@@ -228,6 +232,8 @@ impl SubjectIndexInner {
             }
             next = table.last.index + 1;
         }
+        // A hole may reach beyond the gap.
+        table.last.index = table.last.index.min(last);
         Ok(Some(table))
     }
 
@@ -246,10 +252,12 @@ impl SubjectIndexInner {
         }
     }
 
-    /// Merges files, and removes those of dropped operations.
+    /// Merges files, and removes dropped and expired operations.
     async fn merge(self: &Arc<Self>) -> Result<Infallible, IndexShutdownError> {
         let mut changes = self.loaded.subscribe();
         let mut drops = self.log.dropped();
+        // After a crash, a file must not lack operations that have not expired yet.
+        let mut expiries = self.log.durable_cutoffs();
         let mut is_failing = false;
         loop {
             let dropped = drops.borrow_and_update().index;
@@ -258,9 +266,20 @@ impl SubjectIndexInner {
             if !needless.is_empty() {
                 blocking(move || shared.exchange(&needless, None)).await?;
             }
-            let Some(files) = self.parts().to_merge(dropped) else {
+            let cutoffs = Arc::clone(&expiries.borrow_and_update());
+            let mut expiring = None;
+            if !cutoffs.is_empty() {
+                let shared = Arc::clone(self);
+                let cutoffs = Arc::clone(&cutoffs);
+                expiring = blocking(move || shared.file_to_expire(&cutoffs)).await?;
+            }
+            let alone = expiring
+                .filter(|file| file.reader.coverage().last.index > dropped)
+                .map(|file| vec![file]);
+            let Some(files) = alone.or_else(|| self.parts().to_merge(dropped)) else {
                 tokio::select! {
                     changed = changed(&mut changes) => changed?,
+                    changed = changed(&mut expiries) => changed?,
                     changed = changed(&mut drops) => changed.map(|()| self.announce())?,
                 }
                 continue;
@@ -268,7 +287,7 @@ impl SubjectIndexInner {
             let old: Vec<_> = files.iter().cloned().map(SubjectIndexSegment::File).collect();
             let first = old[0].first().max(dropped + 1);
             let write = move |shared: &Self| {
-                SubjectIndexFile::merged(&shared.directory, &files, first, &shared.stopping)
+                SubjectIndexFile::merged(&shared.directory, &files, first, &cutoffs, &shared.stopping)
             };
             self.replace(old, write, &mut is_failing).await?;
         }
@@ -307,13 +326,16 @@ impl SubjectIndexInner {
 
     /// Puts a file in place of parts, unless one of them has gone meanwhile. Removes the files that are left over.
     fn exchange(&self, old: &[SubjectIndexSegment], new: Option<SubjectIndexFile>) {
+        let new_path = new.as_ref().map(|file| file.path.clone());
         let new = new.map(|file| SubjectIndexSegment::File(Arc::new(file)));
         let mut parts = self.parts_mut();
         let left_over = if parts.remove(old) {
             if let Some(file) = new {
                 parts.insert(file);
             }
-            old.to_vec()
+            // A file that was rewritten alone may have kept its name.
+            let is_overwritten = |part: &SubjectIndexSegment| matches!(part, SubjectIndexSegment::File(file) if Some(&file.path) == new_path.as_ref());
+            old.iter().filter(|part| !is_overwritten(part)).cloned().collect()
         } else {
             Vec::from_iter(new)
         };

@@ -14,6 +14,7 @@
 //! The index does nothing until there is a file, an operation with a subject, or a search.
 
 mod count;
+mod expiry;
 pub(crate) mod files;
 mod filter;
 mod format;
@@ -39,12 +40,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::committed::CommittedLog;
+use expiry::KeptMatchVisitor;
 use files::SubjectIndexFile;
 use filter::SubjectPattern;
 use format::IndexFileReadError;
@@ -280,8 +283,12 @@ impl SubjectIndexInner {
     fn look_up(&self, patterns: &[(SubjectPattern, OperationIndex)]) -> Option<SubjectLookupResult> {
         let through = *self.indexed.borrow();
         let dropped = self.dropped();
+        let cutoffs = self.cutoffs();
         let last_of = |(pattern, since): &(SubjectPattern, OperationIndex)| {
-            let first = dropped.max(*since).checked_add(1);
+            let first = dropped
+                .max(*since)
+                .max(expiry::cutoff_of(&cutoffs, &pattern.text))
+                .checked_add(1);
             let Some(range) =
                 first.and_then(|first| LogSearchRange::new(first, through, LogSearchDirection::Backward))
             else {
@@ -339,11 +346,15 @@ impl SubjectIndexInner {
         range: LogSearchRange,
         visitor: impl Fn(LogSearchRange) -> V,
     ) -> Result<V, SubjectIndexGap> {
+        let cutoffs = self.cutoffs();
         let within = |first, last| range.within(first, last).expect("the part is in the range");
         let in_table = |table: &table::SubjectMemtable| {
             let mut visitor = visitor(within(table.first, table.last.index));
             for pattern in patterns {
-                table.search(pattern, &mut visitor);
+                table.search(
+                    pattern,
+                    &mut KeptMatchVisitor::new(&mut visitor, pattern, &cutoffs),
+                );
             }
             Ok(visitor)
         };
@@ -360,10 +371,12 @@ impl SubjectIndexInner {
             SubjectIndexSegment::File(file) => file,
         };
         let mut visitor = visitor(within(part.first(), part.last()));
-        match patterns
-            .iter()
-            .try_for_each(|pattern| file.reader.search(pattern, &mut visitor))
-        {
+        match patterns.iter().try_for_each(|pattern| {
+            file.reader.search(
+                pattern,
+                &mut KeptMatchVisitor::new(&mut visitor, pattern, &cutoffs),
+            )
+        }) {
             Ok(()) => Ok(visitor),
             Err(damaged) => {
                 self.remove_damaged(file, &damaged);
@@ -409,6 +422,10 @@ impl SubjectIndexInner {
         let gaps = parts.gaps(dropped).map(|(first, last)| last - first + 1);
         metrics.missing.set(number(gaps.sum()));
         self.loaded.send_replace(true);
+    }
+
+    fn cutoffs(&self) -> Arc<ExpiryCutoffs> {
+        Arc::clone(&self.log.cutoffs().borrow())
     }
 
     fn dropped(&self) -> OperationIndex {

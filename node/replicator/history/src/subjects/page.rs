@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::UnixMicros;
+
+use super::expiry::cutoff_of;
 
 /// The latest operation of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +26,7 @@ pub(crate) struct SubjectListPage {
     pub(super) limit: usize,
     /// Only these operations count.
     pub(super) operations: RangeInclusive<OperationIndex>,
+    cutoffs: Arc<ExpiryCutoffs>,
     /// At most `limit`, and none after `end`.
     pub(crate) subjects: BTreeMap<Vec<u8>, LatestSubjectOperation>,
     /// Set if the list may go on after this subject, which is above `after` and has the prefix. It only decreases.
@@ -43,7 +48,15 @@ impl SubjectListPage {
             operations,
             subjects: BTreeMap::new(),
             end: None,
+            cutoffs: Arc::default(),
         }
+    }
+
+    /// Lets expired operations not count.
+    pub(super) fn omit_expired(&mut self, cutoffs: Arc<ExpiryCutoffs>) {
+        let first_kept = cutoff_of(&cutoffs, &self.prefix).saturating_add(1);
+        self.operations = first_kept.max(*self.operations.start())..=*self.operations.end();
+        self.cutoffs = cutoffs;
     }
 
     /// No lower subject is in the page.
@@ -62,7 +75,10 @@ impl SubjectListPage {
 
     /// Takes an operation of a subject. The subject must not be one that the page [begins after](Self::begins_after).
     pub(super) fn offer(&mut self, subject: &[u8], latest: LatestSubjectOperation) {
-        if !self.operations.contains(&latest.index) || self.ends_before(subject) {
+        if !self.operations.contains(&latest.index)
+            || self.ends_before(subject)
+            || latest.index <= cutoff_of(&self.cutoffs, subject)
+        {
             return;
         }
         match self.subjects.get_mut(subject) {

@@ -85,6 +85,11 @@ pub(super) trait SubjectMatchVisitor {
     /// The order in which the matches of a subject are best offered.
     fn direction(&self) -> LogSearchDirection;
 
+    /// The matches of this subject up to that index are not offered.
+    fn cutoff_of(&self, _subject: &[u8]) -> OperationIndex {
+        OperationIndex(0)
+    }
+
     /// Whether to look at matches between `first` and `last`.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool;
 

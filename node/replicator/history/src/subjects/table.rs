@@ -80,7 +80,10 @@ impl SubjectMemtable {
     /// Adds a later operation. Those that it skips must have no subject.
     pub(super) fn add(&mut self, operation: &LogOperation) {
         assert!(operation.index > self.last.index, "operations are added in order");
-        let skipped = (operation.index - self.last.index - 1).saturating_mul(SKIPPED_BYTES);
+        let skipped = operation
+            .first_index()
+            .since(self.last.index + 1)
+            .saturating_mul(SKIPPED_BYTES);
         let log_bytes = skipped.saturating_add(operation.weight() as u64);
         self.log_bytes = self.log_bytes.saturating_add(log_bytes);
         self.last = operation.position();
@@ -151,7 +154,9 @@ impl SubjectMemtable {
             if !pattern.matches(subject) || !visitor.wants(self.first, self.last.index) {
                 return;
             }
-            visitor.offer_all(&operations.indexes);
+            let cutoff = visitor.cutoff_of(subject);
+            let expired = operations.indexes.partition_point(|index| *index <= cutoff);
+            visitor.offer_all(&operations.indexes[expired..]);
         }
     }
 }

@@ -225,7 +225,9 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
                 if !pattern.matches(&node.subject) {
                     break;
                 }
-                visitor.offer(index);
+                if index > visitor.cutoff_of(&node.subject) {
+                    visitor.offer(index);
+                }
             }
             return Ok(());
         };

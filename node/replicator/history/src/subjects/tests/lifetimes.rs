@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::hole::push_joining_holes;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -19,7 +21,8 @@ use crate::committed::{CommittedLog, LogClusterLineage, LogReadError};
 use crate::reader::OperationReader;
 use crate::subjects::table::MemtableLimits;
 use crate::subjects::{
-    LogSearchDirection, LogSearchRange, SubjectIndex, SubjectIndexConfig, SubjectLookupError, files,
+    LogSearchDirection, LogSearchRange, SubjectIndex, SubjectIndexConfig, SubjectListPage,
+    SubjectLookupError, files,
 };
 
 const LIMITS: MemtableLimits = MemtableLimits {
@@ -35,6 +38,7 @@ pub(super) struct MockLogState {
     pub(super) dropped: usize,
     pub(super) last_erasure: OperationIndex,
     pub(super) is_auditing: bool,
+    pub(super) cutoffs: watch::Sender<Arc<ExpiryCutoffs>>,
     /// The number of reads so far.
     pub(super) reads: usize,
     /// The time that each read takes.
@@ -137,6 +141,14 @@ impl CommittedLog for MockCommittedLog {
         watch::channel(self.log.lock().unwrap().last_erasure).1
     }
 
+    fn cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>> {
+        self.log.lock().unwrap().cutoffs.subscribe()
+    }
+
+    fn durable_cutoffs(&self) -> watch::Receiver<Arc<ExpiryCutoffs>> {
+        self.cutoffs()
+    }
+
     fn is_auditing_erasures(&self) -> bool {
         self.log.lock().unwrap().is_auditing
     }
@@ -161,7 +173,16 @@ impl CommittedLog for MockCommittedLog {
             return Err(LogReadError::Dropped { from, first });
         }
         let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
-        Ok(log.operations[from - 1..to.min(from + 40).min(log.operations.len())].to_vec())
+        let end = to.min(from + 40).min(log.operations.len());
+        // Each expired operation is a hole in the list. A read joins them, also beyond its end.
+        let last_hole = log.operations[end.max(1) - 1..]
+            .iter()
+            .take_while(|it| it.is_hole());
+        let mut read = Vec::new();
+        for operation in &log.operations[from - 1..end + last_hole.skip(1).count()] {
+            push_joining_holes(&mut read, operation.clone());
+        }
+        Ok(read)
     }
 
     async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError> {
@@ -320,9 +341,11 @@ impl SubjectIndexFixture {
             .await
             .unwrap();
         let is_settled = || {
+            let has_expired = shared.file_to_expire(&shared.cutoffs()).is_some();
             let parts = shared.parts();
             parts.gaps(dropped).count() + parts.through(dropped).len() == 0
                 && parts.to_write().is_none()
+                && !has_expired
                 && parts.to_merge(dropped).is_none()
         };
         while !is_settled() {
@@ -495,4 +518,56 @@ fn the_first_subject_has_earlier_tables_written() {
         process.settled().await;
         assert_eq!(paths(directory.path()).len(), 1);
     });
+}
+
+#[test]
+fn expired_operations_leave_searches_at_once_and_then_the_files() {
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    let directory = tempfile::tempdir().unwrap();
+    let log = Arc::<Mutex<MockLogState>>::default();
+    let subject = |index: u64| match index % 500 {
+        0 => format!("shop/orders/{index}"),
+        _ => format!("shop/jobs/{index}"),
+    };
+    let check = async |process: &SubjectIndexFixture| {
+        let last = OperationIndex(3_000);
+        let range = LogSearchRange::new(OperationIndex(1), last, LogSearchDirection::Forward).unwrap();
+        let shop = filter(&[], &["shop/"]).unwrap().unwrap();
+        let found = process.index.search(&shop, range, 10).await.unwrap();
+        assert_eq!(
+            found.indexes.unwrap(),
+            [500, 1_000, 1_500, 2_000, 2_500, 2_999, 3_000].map(OperationIndex)
+        );
+        let asked = ["shop/jobs/7", "shop/jobs/2998", "shop/jobs/2999"].map(|it| (it, OperationIndex(0)));
+        let found = process.index.look_up(&asked, last).await.unwrap();
+        assert_eq!(found.last_indexes, [None, None, Some(OperationIndex(2_999))]);
+        let page = SubjectListPage::new("shop/", "", 100, OperationIndex(1)..=last);
+        assert_eq!(process.index.list(page).await.unwrap().subjects.len(), 7);
+    };
+    run_process(directory.path(), &log, async |process| {
+        process.commit(&(1..=3_000).map(subject).collect::<Vec<_>>(), random);
+        process.settled().await;
+        let before = process.index.0.metrics.bytes.get();
+        let cutoffs = ExpiryCutoffs::from_iter([("shop/jobs/", OperationIndex(2_998))]);
+        log.lock().unwrap().cutoffs.send_replace(Arc::new(cutoffs));
+        check(process).await;
+        process.settled().await;
+        let after = process.index.0.metrics.bytes.get();
+        assert!(after < before / 5, "{after} of {before} bytes");
+        assert!(process.index.0.parts().files().all(|file| file.path.exists()));
+    });
+    for operation in &mut log.lock().unwrap().operations[..2_998] {
+        if operation.subject().starts_with("shop/jobs/") {
+            operation.expire();
+        }
+    }
+    // The files end inside holes, and so does the gap that the first leaves.
+    for _ in 0..2 {
+        run_process(directory.path(), &log, async |process| {
+            process.settled().await;
+            check(process).await;
+            assert_eq!(process.index.0.metrics.discarded.get(), 0);
+        });
+        fs::remove_file(&paths(directory.path())[0]).unwrap();
+    }
 }
