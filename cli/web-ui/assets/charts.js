@@ -58,7 +58,7 @@ const CHARTS = [
   },
 ];
 
-function build(title) {
+export function buildChart(title) {
   const chart = make('figure');
   const caption = make('figcaption');
   caption.append(make('span', '', title), make('span', 'most'), make('strong'));
@@ -68,26 +68,32 @@ function build(title) {
   return chart;
 }
 
+// Draws a line for each run of points, which are pairs of a time and a value.
+export function plot(chart, runs, { end, span, format }) {
+  const most = Math.max(0, ...runs.flat().map(([, value]) => value));
+  write(chart.querySelector('.most'), most > 0 ? `highest ${format(most)}` : '');
+  const placeOf = ([at, value]) => [
+    (WIDTH * (1 - (end - at) / span)).toFixed(1),
+    (HEIGHT - 1 - ((HEIGHT - 4) * value) / (most || 1)).toFixed(1),
+  ];
+  const placed = runs.filter((run) => run.length > 0).map((run) => run.map(placeOf));
+  const line = (places) => `M${places.join('L')}h0`;
+  const area = (places) => `${line(places)}V${HEIGHT}H${places[0][0]}Z`;
+  chart.querySelector('.line').setAttribute('d', placed.map(line).join(''));
+  chart.querySelector('.area').setAttribute('d', placed.map(area).join(''));
+}
+
 export function showCharts() {
   const samples = all();
   if (!samples.length) return;
   const list = find('charts');
-  if (!list.children.length) list.append(...CHARTS.map(({ title }) => build(title)));
+  if (!list.children.length) list.append(...CHARTS.map(({ title }) => buildChart(title)));
   const end = samples.at(-1).at;
   const span = Math.max(SPAN_MIN_MS, end - samples[0].at);
   write(find('charts-title'), `Last ${number(Math.round(span / 1000))} seconds`);
   CHARTS.forEach(({ values, format, now }, position) => {
     const chart = list.children[position];
-    const points = values(samples);
-    const most = Math.max(0, ...points.map(([, value]) => value));
     write(chart.querySelector('strong'), now(samples));
-    write(chart.querySelector('.most'), most > 0 ? `highest ${format(most)}` : '');
-    const places = points.map(([at, value]) => [
-      (WIDTH * (1 - (end - at) / span)).toFixed(1),
-      (HEIGHT - 1 - ((HEIGHT - 4) * value) / (most || 1)).toFixed(1),
-    ]);
-    const line = places.length ? `M${places.map((place) => place.join()).join('L')}h0` : '';
-    chart.querySelector('.line').setAttribute('d', line);
-    chart.querySelector('.area').setAttribute('d', line && `${line}L${places.at(-1)[0]},${HEIGHT}L${places[0][0]},${HEIGHT}Z`);
+    plot(chart, [values(samples)], { end, span, format });
   });
 }

@@ -2,9 +2,10 @@
 
 import { showCharts } from './charts.js';
 import { showConsumers } from './consumers.js';
-import { find, make, write } from './dom.js';
+import { find, write } from './dom.js';
 import { showMembers } from './drawing.js';
 import { showElections } from './elections.js';
+import { showFindings } from './findings.js';
 import { remember } from './history.js';
 import * as journey from './journey.js';
 import { showLogs } from './logs.js';
@@ -34,29 +35,6 @@ function showSummary(cluster) {
   write(find('health'), problems === 0 ? fine : verdict);
   find('health').className = problems === 0 ? '' : 'bad';
   document.title = `${problems === 0 ? '' : `(${problems}) `}${name} · ${title}`;
-}
-
-// A paragraph in which the text between backticks is code.
-function withCommands(text) {
-  const paragraph = make('p');
-  paragraph.append(...text.split('`').map((part, position) => (position % 2 ? make('code', '', part) : part)));
-  return paragraph;
-}
-
-function showFindings(findings) {
-  find('problems').hidden = findings.length === 0;
-  const texts = JSON.stringify(findings);
-  if (find('findings').dataset.shown === texts) return;
-  find('findings').dataset.shown = texts;
-  find('findings').replaceChildren(...findings.map((finding) => {
-    const item = make('li');
-    item.append(
-      make('p', 'cause', `${finding.cause}.`),
-      make('p', 'consequence', `${finding.consequence}.`),
-      withCommands(`Next: ${finding.next}.`),
-    );
-    return item;
-  }));
 }
 
 function show(cluster) {

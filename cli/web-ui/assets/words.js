@@ -29,3 +29,12 @@ export function decimal(value) {
 export function duration(milliseconds) {
   return milliseconds >= 1000 ? `${decimal(milliseconds / 1000)} s` : `${decimal(milliseconds)} ms`;
 }
+
+// A long time, in its largest unit of which it has at least two.
+export function age(milliseconds) {
+  const seconds = milliseconds / 1000;
+  const [size, unit] = [[86_400, 'days'], [3_600, 'h'], [60, 'min']].find(([length]) => seconds >= 2 * length) ?? [1, 's'];
+  return `${number(Math.round(seconds / size))} ${unit}`;
+}
+
+export const clock = () => new Date().toLocaleTimeString('en-GB');

@@ -23,7 +23,7 @@ macro_rules! style {
     };
 }
 
-pub(crate) const FILES: [StaticAsset; 27] = [
+pub(crate) const FILES: [StaticAsset; 37] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -44,6 +44,9 @@ pub(crate) const FILES: [StaticAsset; 27] = [
     script!("consumers.js"),
     script!("elections.js"),
     script!("words.js"),
+    script!("text.js"),
+    script!("requests.js"),
+    script!("findings.js"),
     (
         "/events",
         "text/html; charset=utf-8",
@@ -52,11 +55,22 @@ pub(crate) const FILES: [StaticAsset; 27] = [
     style!("events/page.css"),
     script!("events/page.js"),
     script!("events/address.js"),
-    script!("events/requests.js"),
     script!("events/subjects.js"),
     script!("events/history.js"),
     script!("events/progress.js"),
     script!("events/event.js"),
     script!("events/data.js"),
-    script!("events/text.js"),
+    (
+        "/consumer",
+        "text/html; charset=utf-8",
+        include_str!("../assets/consumer/page.html"),
+    ),
+    style!("consumer/page.css"),
+    script!("consumer/page.js"),
+    script!("consumer/address.js"),
+    script!("consumer/status.js"),
+    script!("consumer/lag.js"),
+    script!("consumer/queues.js"),
+    script!("consumer/errors.js"),
+    script!("consumer/actions.js"),
 ];

@@ -15,6 +15,7 @@ use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
 use crate::{
+    consumer::{self, UiActionPolicy, UiConsumerSource},
     events::{self, UiEventSource},
     files::FILES,
     guard,
@@ -50,13 +51,20 @@ pub async fn serve(
     listener: TcpListener,
     source: impl UiStateSource,
     events: impl UiEventSource,
+    consumers: impl UiConsumerSource,
+    actions: UiActionPolicy,
     names: Vec<String>,
 ) {
     let listener = ConnectionLimiter::new(CONNECTIONS_MAX).bound("console", listener);
-    http::serve_router(listener, router(source, events, names.into())).await;
+    let consumers = Arc::new(consumer::ConsumerPageService::new(consumers, actions));
+    let views = events::router(events).merge(consumer::router(Arc::clone(&consumers)));
+    tokio::select! {
+        () = http::serve_router(listener, router(source, views, names.into())) => {}
+        () = consumers.record_lag() => {}
+    }
 }
 
-fn router<S: UiStateSource>(source: S, events: impl UiEventSource, names: Arc<[String]>) -> Router {
+fn router<S: UiStateSource>(source: S, views: Router, names: Arc<[String]>) -> Router {
     let data =
         get(|State(sampler): State<Arc<ClusterStateSampler<S>>>| async move { cluster(&sampler).await });
     let lookup = get(
@@ -75,7 +83,7 @@ fn router<S: UiStateSource>(source: S, events: impl UiEventSource, names: Arc<[S
         .route("/cluster", data)
         .route("/operations/{index}", lookup)
         .with_state(Arc::new(ClusterStateSampler::new(source)))
-        .merge(events::router(events));
+        .merge(views);
     for (path, kind, content) in FILES {
         router = router.route(
             path,
@@ -122,6 +130,9 @@ async fn protect(State(names): State<Arc<[String]>>, request: Request, next: Nex
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
+    use serde_json::{Value, json};
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::TcpStream,
@@ -130,9 +141,9 @@ mod tests {
     use super::*;
     use crate::{
         cluster::{UiClusterState, UiOperation, UiOperationDetails},
-        events::{
-            UiConsumerProgress, UiHistoryPage, UiHistoryQuery, UiReadError, UiSubjectPage, UiSubjectsQuery,
-        },
+        consumer::{UiConsumerAction, UiConsumerDetails, UiConsumerLag, UiQueuePage, UiQueueRange},
+        events::{UiConsumerProgress, UiHistoryPage, UiHistoryQuery, UiSubjectPage, UiSubjectsQuery},
+        request::UiRequestError,
     };
 
     struct MockUiSource;
@@ -161,31 +172,112 @@ mod tests {
     }
 
     impl UiEventSource for MockUiSource {
-        async fn subjects(&self, query: &UiSubjectsQuery) -> Result<UiSubjectPage, UiReadError> {
-            Err(UiReadError::Forbidden(format!("not {}", query.prefix)))
+        async fn subjects(&self, query: &UiSubjectsQuery) -> Result<UiSubjectPage, UiRequestError> {
+            Err(UiRequestError::Forbidden(format!("not {}", query.prefix)))
         }
 
-        async fn history(&self, query: &UiHistoryQuery) -> Result<UiHistoryPage, UiReadError> {
+        async fn history(&self, query: &UiHistoryQuery) -> Result<UiHistoryPage, UiRequestError> {
             Ok(UiHistoryPage {
                 searched_through: query.from,
                 ..UiHistoryPage::default()
             })
         }
 
-        async fn progress(&self, _: &str) -> Result<Vec<UiConsumerProgress>, UiReadError> {
+        async fn progress(&self, _: &str) -> Result<Vec<UiConsumerProgress>, UiRequestError> {
             Ok(Vec::new())
         }
 
-        async fn data(&self, _: u64) -> Result<axum::body::Bytes, UiReadError> {
+        async fn data(&self, _: u64) -> Result<axum::body::Bytes, UiRequestError> {
             Ok("<script>".into())
+        }
+    }
+
+    impl UiConsumerSource for MockUiSource {
+        async fn lags(&self) -> Result<Vec<(String, UiConsumerLag)>, UiRequestError> {
+            Ok(Vec::new())
+        }
+
+        async fn details(&self, _: &str) -> Result<UiConsumerDetails, UiRequestError> {
+            Ok(UiConsumerDetails::default())
+        }
+
+        async fn queues(&self, range: &UiQueueRange) -> Result<UiQueuePage, UiRequestError> {
+            Err(UiRequestError::NotFound(format!("no {}", range.consumer)))
+        }
+
+        async fn act(&self, _: &str, _: UiConsumerAction) -> Result<u32, UiRequestError> {
+            Ok(1)
+        }
+    }
+
+    async fn start(actions: UiActionPolicy) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve(
+            listener,
+            MockUiSource,
+            MockUiSource,
+            MockUiSource,
+            actions,
+            Vec::new(),
+        ));
+        address
+    }
+
+    async fn exchange(address: SocketAddr, line: &str, headers: &str, body: &str) -> String {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let length = body.len();
+        let request = format!(
+            "{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+        );
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn only_a_page_of_this_process_can_act_and_only_if_that_is_allowed() {
+        const OWN: &str = "Host: localhost\r\nOrigin: http://localhost\r\nContent-Type: application/json";
+        let allowing = start(UiActionPolicy::Allowed).await;
+        let restarted = start(UiActionPolicy::Allowed).await;
+        let read_only = start(UiActionPolicy::ReadOnly).await;
+        let status = exchange(allowing, "GET /consumer/status?name=a", OWN, "").await;
+        let status: Value = serde_json::from_str(status.split_once("\r\n\r\n").unwrap().1).unwrap();
+        let valid =
+            json!({"token": status["action_token"], "name": "a", "action": "retry", "subjects": ["b"]})
+                .to_string();
+        for (address, headers, body, code) in [
+            (allowing, OWN, valid.as_str(), 200),
+            (restarted, OWN, &valid, 403),
+            (read_only, OWN, &valid, 403),
+            (
+                allowing,
+                &OWN.replace("//localhost", "//localhost:3000"),
+                &valid,
+                403,
+            ),
+            (allowing, &OWN.replace("localhost", "example.org"), &valid, 403),
+            (
+                allowing,
+                &OWN.replace("application/json", "text/plain"),
+                &valid,
+                415,
+            ),
+            (allowing, OWN, &valid.replace("token", "other"), 422),
+            (allowing, OWN, &valid.replace("subjects", "all"), 422),
+        ] {
+            let response = exchange(address, "POST /consumer/actions", headers, body).await;
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {code} ")),
+                "{headers} {body}: {response}"
+            );
         }
     }
 
     #[tokio::test]
     async fn page_and_data_are_served_with_strict_headers() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, MockUiSource, MockUiSource, Vec::new()));
+        let address = start(UiActionPolicy::ReadOnly).await;
         for (request, code, body) in [
             ("GET /", 200, "<!doctype html>"),
             ("GET /page.js", 200, "text/javascript"),
@@ -209,15 +301,18 @@ mod tests {
                 "octet-stream\r\ncontent-disposition: attachment",
             ),
             ("GET /events/data/0", 400, ""),
+            ("GET /consumer?name=a", 200, "<title>Consumer"),
+            ("GET /consumer/status?name=a", 200, "\"action_token\":null"),
+            ("GET /consumer/status", 400, "name is missing"),
+            ("GET /consumer/queues?name=a", 404, "no a"),
+            ("GET /consumer/queues?name=a&limit=1001", 400, "1 to 1000"),
+            ("GET /consumer/errors?name=a&state=late", 400, "parked"),
+            ("GET /consumer/actions", 405, ""),
             ("GET /other", 404, ""),
             ("POST /cluster", 405, ""),
         ] {
             for (host, code, body) in [("localhost:1", code, body), ("example.org", 403, "--host")] {
-                let mut stream = TcpStream::connect(address).await.unwrap();
-                let request = format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-                stream.write_all(request.as_bytes()).await.unwrap();
-                let mut answer = String::new();
-                stream.read_to_string(&mut answer).await.unwrap();
+                let answer = exchange(address, request, &format!("Host: {host}"), "").await;
                 assert!(
                     answer.starts_with(&format!("HTTP/1.1 {code} ")),
                     "{request}: {answer}"

@@ -6,7 +6,7 @@ use std::{
     ffi::OsString,
     fs::{File, TryLockError},
     future::pending,
-    io,
+    io::{self, Write as _},
     net::SocketAddr,
     path::{Path, PathBuf},
     pin::pin,
@@ -21,6 +21,7 @@ use raftlog_telemetry::{
     http,
     logging::{self, LoggingHandle},
 };
+use raftlog_web_ui::consumer::UiActionPolicy;
 use tokio::{
     net::{TcpListener, UnixStream},
     process::Child,
@@ -32,7 +33,12 @@ use super::{data::LocalDataDirectory, event_store::LocalEventStoreFlags, http_ac
 use crate::{
     cluster::cluster_status,
     process::user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
-    terminal::{failure::CliError, output::BufferedStdout},
+    settings::common::{CommandContext, EndpointList, EndpointOrigin},
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+    },
+    web_ui::WebUiServer,
 };
 
 /// The interval between checks of whether the member is ready. It is short, because each test of an application starts a member.
@@ -58,7 +64,7 @@ pub(crate) struct DevArgs {
     http_access: LocalHttpAccessFlags,
     #[command(flatten)]
     features: LocalEventStoreFlags,
-    /// Stop when standard input is closed, so that the member ends with the test that started it
+    /// Stop when standard input is closed, so that the member ends with the test that started it. It then has no web UI
     #[arg(long)]
     stop_on_stdin_close: bool,
     /// Run COMMAND as the state machine, with `STATE_MACHINE_LISTEN` and `STATE_MACHINE_DATA_DIR`
@@ -113,9 +119,17 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), CliError> {
     let (stop, stopped) = oneshot::channel();
     let result = {
         let mut serving = pin!(member.serve(listener, &logging, stopped));
+        let announcing = async {
+            member.announce().await?;
+            // Nobody looks at the member of a test.
+            if arguments.stop_on_stdin_close {
+                return Ok(());
+            }
+            Box::pin(member.serve_web_ui()).await
+        };
         let end = tokio::select! {
             result = &mut serving => return result,
-            Err(failure) = member.announce() => Err(failure),
+            Err(failure) = announcing => Err(failure),
             failure = exit_of(machine.as_mut().map(|(child, _)| child)) => Err(failure),
             () = end_of_stdin(), if arguments.stop_on_stdin_close => Ok(()),
             _ = signals.next() => Ok(()),
@@ -184,6 +198,22 @@ impl DevClusterMember<'_> {
         let mut output = BufferedStdout::stdout();
         output.line(&format!(r#"{{"address": "{}"}}"#, self.address))?;
         output.flush()
+    }
+
+    /// Serves the web UI on loopback, wherever the node listens. A fixed port might be that of the user's application.
+    async fn serve_web_ui(&self) -> Result<(), CliError> {
+        let node = Endpoint::parse_list(&self.address.to_string()).map_err(CliError::failed)?;
+        let common = CommandContext {
+            endpoints: EndpointList(node),
+            origin: EndpointOrigin::Chosen,
+            name: Some("dev".to_owned()),
+            ..CommandContext::on_localhost(OutputFormat::Table)?
+        };
+        let page = WebUiServer::open(&common, "--listen", any_port(), Vec::new())?;
+        // Programs read stdout. A closed stderr is not an error.
+        let _ = writeln!(io::stderr(), "{} shows the cluster", page.url());
+        page.serve(UiActionPolicy::Allowed).await;
+        Ok(())
     }
 
     fn node_flags(&self) -> Vec<OsString> {

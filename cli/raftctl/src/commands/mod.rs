@@ -93,7 +93,7 @@ pub(crate) enum RaftctlCommand {
     Explain(explain::ExplainArgs),
     /// Serve a web page that shows the cluster and its events
     ///
-    /// The page is read-only, and without --listen only this host can open it. It shows the leader, the log of each member, the latest
+    /// The page is read-only unless you give --allow-actions, and without --listen only this host can open it. It shows the leader, the log of each member, the latest
     /// operations, and what is wrong and why. At /events, it lists the subjects, shows the history of each, and follows the log.
     Ui(ui::UiArgs),
     /// Check the health of the cluster

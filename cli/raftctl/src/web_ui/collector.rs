@@ -1,6 +1,6 @@
 //! Collects the state of a cluster for the web UI.
 
-use raftlog_health::{ClusterHealth, HealthFindingImpact, NodeObservation, member};
+use raftlog_health::{ClusterHealth, HealthFinding, HealthFindingImpact, NodeObservation, member};
 use raftlog_proto::v1::NodeStatus;
 use raftlog_web_ui::{
     UiClusterState, UiHealthFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource,
@@ -72,15 +72,7 @@ impl UiStateSource for UiStateCollector {
             .iter()
             .any(|finding| finding.impact != HealthFindingImpact::Notice)
             && !health.is_available();
-        let findings = findings
-            .into_iter()
-            .chain(consumers.findings())
-            .map(|finding| UiHealthFinding {
-                problem: finding.problem.to_string(),
-                cause: finding.cause,
-                consequence: finding.consequence,
-                next: finding.next,
-            });
+        let findings = findings.into_iter().chain(consumers.findings()).map(finding);
 
         let is_behind_one_address = self.common.endpoints.len() == 1 && nodes.len() > 1;
         let members = nodes.iter().map(|node| {
@@ -146,6 +138,15 @@ impl UiStateSource for UiStateCollector {
 
     async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<UiOperation>> {
         self.search(prefix).await
+    }
+}
+
+pub(super) fn finding(finding: HealthFinding) -> UiHealthFinding {
+    UiHealthFinding {
+        problem: finding.problem.to_string(),
+        cause: finding.cause,
+        consequence: finding.consequence,
+        next: finding.next,
     }
 }
 

@@ -1,19 +1,23 @@
-//! The web UI that shows the cluster and its events, which `ui` and `demo` serve.
+//! The web UI that shows the cluster, its events and its consumers, which `ui`, `dev` and `demo` serve.
 
 mod collector;
+mod consumer_page;
 mod consumers;
 mod events;
 mod operations;
 mod read_probe;
+mod request;
 
 use std::{net::SocketAddr, time::Duration};
 
 use raftlog_net::address;
 use raftlog_telemetry::http;
+use raftlog_web_ui::consumer::UiActionPolicy;
 use tokio::net::TcpListener;
 
 use crate::{settings::common::CommandContext, terminal::failure::CliError};
 use collector::UiStateCollector;
+use consumer_page::UiConsumerClient;
 
 /// Time limit for the response of each node and replicator. A paused node delays the web UI by this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(900);
@@ -24,6 +28,7 @@ pub(crate) struct WebUiServer {
     address: SocketAddr,
     collector: UiStateCollector,
     events: events::UiEventReader,
+    consumers: UiConsumerClient,
     names: Vec<String>,
 }
 
@@ -53,6 +58,7 @@ impl WebUiServer {
             address,
             collector,
             events,
+            consumers: UiConsumerClient::new(common)?,
             names,
         })
     }
@@ -66,7 +72,15 @@ impl WebUiServer {
         format!("{}events shows the events", self.url())
     }
 
-    pub(crate) async fn serve(self) {
-        raftlog_web_ui::serve(self.listener, self.collector, self.events, self.names).await;
+    pub(crate) async fn serve(self, actions: UiActionPolicy) {
+        raftlog_web_ui::serve(
+            self.listener,
+            self.collector,
+            self.events,
+            self.consumers,
+            actions,
+            self.names,
+        )
+        .await;
     }
 }

@@ -132,8 +132,10 @@ impl UiOperationReader {
         let (old, new): (Vec<u64>, Vec<u64>) =
             (first..=last).partition(|index| operations.iter().any(|operation| operation.index == *index));
         let added = self.read_each(endpoint, &new).await;
-        // An operation that could not be read may be an erasure too.
-        if added.len() < new.len() || added.iter().any(|operation| operation.subject == "$erase") {
+        let removes_others =
+            |operation: &UiOperation| ["$erase", "$expire"].contains(&operation.subject.as_str());
+        // An operation that could not be read may remove others too.
+        if added.len() < new.len() || added.iter().any(removes_others) {
             operations = self.read_each(endpoint, &old).await;
         }
         operations.extend(added);
@@ -159,7 +161,11 @@ impl UiOperationReader {
 
     /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
     pub(super) async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<UiOperation>> {
-        let selection = Selection::new().prefix(prefix).last(LATEST_MAX).allow_stale(true);
+        let selection = Selection::new()
+            .prefix(prefix)
+            .last(LATEST_MAX)
+            .allow_stale(true)
+            .skip_expired(true);
         let read = |from| {
             self.log
                 .read_selected(selection.clone().from_index(from))

@@ -1,13 +1,9 @@
 // The address of the page says all that it shows, so it can be shared, reloaded and left with the button Back:
 // `prefix` and `after` select the subjects; `subject` or else `prefix` the events; `from` or `to` a page of them that is not live.
 
-const NAMES = ['prefix', 'after', 'subject', 'from', 'to'];
+import { query } from '../requests.js';
 
-// The parameters with a value. Slashes stay readable.
-export function query(parameters) {
-  const given = Object.entries(parameters).filter(([, value]) => value);
-  return given.length === 0 ? '' : `?${new URLSearchParams(given).toString().replaceAll('%2F', '/')}`;
-}
+const NAMES = ['prefix', 'after', 'subject', 'from', 'to'];
 
 // The prefixes of a text that end with a slash, without the text itself. The shortest is the first.
 export const parents = (text) => [...text.slice(0, -1).matchAll(/\//g)].map(({ index }) => text.slice(0, index + 1));

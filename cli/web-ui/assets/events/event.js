@@ -2,10 +2,10 @@
 
 import { find, make, write } from '../dom.js';
 import { bytes, number } from '../words.js';
-import { addressOfSubject, query } from './address.js';
+import { addressOfSubject } from './address.js';
 import { pieces } from './data.js';
-import { ask } from './requests.js';
-import { fill, moment, plain, userText } from './text.js';
+import { ask, query } from '../requests.js';
+import { fill, moment, plain, userText } from '../text.js';
 
 const FORMATS = { json: 'JSON', text: 'text', binary: 'binary' };
 // A browser takes seconds for the hex dump of a megabyte, which nobody reads.

@@ -4,13 +4,13 @@
 
 import { arrange, find, write } from '../dom.js';
 import { number } from '../words.js';
-import { offer, query } from './address.js';
+import { offer } from './address.js';
 import { eventItem } from './event.js';
-import { poll } from './requests.js';
-import { plain } from './text.js';
+import { poll, query } from '../requests.js';
+import { plain } from '../text.js';
 
 const INTERVAL_MS = 1_000;
-// A live page is read again as a whole at this interval, because its filter may hide an erasure.
+// A live page is read again as a whole at this interval, because its filter may hide an erasure or expiry.
 const REREAD_MS = 10_000;
 // As many as the server sends.
 const EVENTS_MAX = 25;
@@ -59,7 +59,7 @@ function itemOf(event) {
 }
 
 function show() {
-  const shown = page ?? { events: [], has_more: false, kept_from: null, is_stale: false };
+  const shown = page ?? { events: [], has_more: false, kept_from: null, expired_through: null, is_stale: false };
   items = new Map(shown.events.map((event) => [keyOf(event), itemOf(event)]));
   arrange(find('list'), [...items.values()].map(({ item }) => item));
   showPages(shown);
@@ -73,7 +73,9 @@ function show() {
   find('stale').hidden = !shown.is_stale || failure !== null;
   find('dropped').hidden = shown.kept_from === null || (shown.has_more && !view.from);
   write(find('kept'), number(shown.kept_from ?? 0));
-  const isEmpty = page?.events.length === 0 && failure === null;
+  find('expired').hidden = shown.expired_through === null;
+  write(find('expired-through'), number(shown.expired_through ?? 0));
+  const isEmpty = page?.events.length === 0 && failure === null && shown.expired_through === null;
   const isAll = !view.subject && !view.prefix;
   find('empty-log').hidden = !(isEmpty && isLive() && isAll && shown.kept_from === null);
   find('no-matches').hidden = !(isEmpty && isLive() && !isAll);
@@ -84,7 +86,8 @@ function show() {
 function continued(answer) {
   if (next === null || answer.has_more || answer.kept_from !== null) return answer;
   const events = [...answer.events, ...page.events];
-  return { ...answer, events: events.slice(0, EVENTS_MAX), has_more: page.has_more || events.length > EVENTS_MAX, kept_from: page.kept_from };
+  const missing = { kept_from: page.kept_from, expired_through: answer.expired_through ?? page.expired_through };
+  return { ...answer, ...missing, events: events.slice(0, EVENTS_MAX), has_more: page.has_more || events.length > EVENTS_MAX };
 }
 
 function isInUse(item) {
@@ -101,8 +104,8 @@ function answered(answer) {
   if (page === null || !isPaused()) {
     page = updated;
     if (next === null) readAt = performance.now();
-    const hasNewErasure = next !== null && answer.events.some((event) => event.subject === '$erase');
-    const isOutdated = hasNewErasure || performance.now() - readAt >= REREAD_MS;
+    const hasNewRemoval = next !== null && answer.events.some((event) => ['$erase', '$expire'].includes(event.subject));
+    const isOutdated = hasNewRemoval || performance.now() - readAt >= REREAD_MS;
     next = isLive() && !isOutdated ? answer.searched_through + 1 : null;
   }
   show();

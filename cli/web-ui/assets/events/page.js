@@ -4,9 +4,9 @@ import { find, make, write } from '../dom.js';
 import { addressOf, current, parents } from './address.js';
 import * as events from './history.js';
 import * as progress from './progress.js';
-import { ask } from './requests.js';
+import { ask } from '../requests.js';
 import * as subjects from './subjects.js';
-import { plain, userText } from './text.js';
+import { plain, userText } from '../text.js';
 
 // The page waits this long for the next letter of a prefix.
 const TYPING_MS = 250;

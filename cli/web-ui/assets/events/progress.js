@@ -1,10 +1,9 @@
 // Shows how far each consumer is with the selected subject, and what holds it up.
 
 import { arrange, find, make, write } from '../dom.js';
-import { query } from './address.js';
 import { isPaused } from './history.js';
-import { poll } from './requests.js';
-import { plain, userText } from './text.js';
+import { addressOfConsumer, poll, query } from '../requests.js';
+import { plain, userText } from '../text.js';
 
 // Each request is a call to the leader.
 const INTERVAL_MS = 2_000;
@@ -24,8 +23,10 @@ function line(className, ...content) {
 }
 
 function linesOf({ name, state, summary, error, causes }) {
+  const link = Object.assign(make('a'), { href: addressOfConsumer(name) });
+  link.append(make('strong', '', name));
   return [
-    line('', make('strong', '', name), ' ', make('span', 'badge', state), ' ', userText(`${summary}.`)),
+    line('', link, ' ', make('span', 'badge', state), ' ', userText(`${summary}.`)),
     ...(error ? [line('error', userText(error))] : []),
     ...causes.flatMap(({ text, next }) => [line('', userText(`${text}.`)), line('quiet', ...withCommands(`Next: ${next}.`))]),
   ];

@@ -2,10 +2,10 @@
 
 import { arrange, find, make, write } from '../dom.js';
 import { number } from '../words.js';
-import { addressOf, offer, query } from './address.js';
+import { addressOf, offer } from './address.js';
 import { isPaused } from './history.js';
-import { poll } from './requests.js';
-import { moment, plain, userText } from './text.js';
+import { poll, query } from '../requests.js';
+import { moment, plain, userText } from '../text.js';
 
 const INTERVAL_MS = 3_000;
 

@@ -8,6 +8,8 @@ use std::{collections::BTreeMap, future::Future};
 use axum::body::Bytes;
 use serde::Serialize;
 
+use crate::request::UiRequestError;
+
 pub use query::{UiHistoryQuery, UiSubjectFilter, UiSubjectsQuery};
 pub(crate) use routes::router;
 
@@ -17,35 +19,22 @@ pub trait UiEventSource: Send + Sync + 'static {
     fn subjects(
         &self,
         query: &UiSubjectsQuery,
-    ) -> impl Future<Output = Result<UiSubjectPage, UiReadError>> + Send;
+    ) -> impl Future<Output = Result<UiSubjectPage, UiRequestError>> + Send;
 
     /// Returns a page of events.
     fn history(
         &self,
         query: &UiHistoryQuery,
-    ) -> impl Future<Output = Result<UiHistoryPage, UiReadError>> + Send;
+    ) -> impl Future<Output = Result<UiHistoryPage, UiRequestError>> + Send;
 
     /// Returns the consumers whose filter has this subject, by name.
     fn progress(
         &self,
         subject: &str,
-    ) -> impl Future<Output = Result<Vec<UiConsumerProgress>, UiReadError>> + Send;
+    ) -> impl Future<Output = Result<Vec<UiConsumerProgress>, UiRequestError>> + Send;
 
     /// Returns all data of the event with this index.
-    fn data(&self, index: u64) -> impl Future<Output = Result<Bytes, UiReadError>> + Send;
-}
-
-/// Why a read has failed, in one line. The kind decides when the web UI retries.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UiReadError {
-    /// The request cannot succeed.
-    Invalid(String),
-    /// The process that serves the page may not read this.
-    Forbidden(String),
-    /// Retention has dropped the event.
-    Dropped(String),
-    /// The cluster has not responded, or has responded with another error.
-    Failed(String),
+    fn data(&self, index: u64) -> impl Future<Output = Result<Bytes, UiRequestError>> + Send;
 }
 
 /// A page of subjects.
@@ -88,6 +77,8 @@ pub struct UiHistoryPage {
     pub searched_through: u64,
     /// The first index that is kept, if the page would have needed earlier events.
     pub kept_from: Option<u64>,
+    /// The index up to which events of this selection have expired, if the page may lack some.
+    pub expired_through: Option<u64>,
     /// No leader has confirmed where the log ends, so the newest events may be missing.
     pub is_stale: bool,
 }

@@ -1,8 +1,6 @@
 //! The parameters of requests for subjects and events.
 
-use percent_encoding::percent_decode_str;
-
-use super::UiReadError;
+use crate::request::{UiRequestError, index, text};
 
 /// Selects a page of subjects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,7 +38,7 @@ pub enum UiSubjectFilter {
 }
 
 impl UiSubjectsQuery {
-    pub(super) fn parse(query: &str) -> Result<Self, UiReadError> {
+    pub(super) fn parse(query: &str) -> Result<Self, UiRequestError> {
         Ok(Self {
             prefix: text(query, "prefix")?.unwrap_or_default(),
             after: text(query, "after")?.unwrap_or_default(),
@@ -50,7 +48,7 @@ impl UiSubjectsQuery {
 }
 
 impl UiHistoryQuery {
-    pub(super) fn parse(query: &str) -> Result<Self, UiReadError> {
+    pub(super) fn parse(query: &str) -> Result<Self, UiRequestError> {
         let subject = text(query, "subject")?.map(UiSubjectFilter::Subject);
         let prefix = text(query, "prefix")?.map(UiSubjectFilter::Prefix);
         Ok(Self {
@@ -60,35 +58,6 @@ impl UiHistoryQuery {
             is_oldest: text(query, "oldest")?.is_some_and(|value| value == "true"),
         })
     }
-}
-
-/// The subject of a request that needs one.
-pub(super) fn subject(query: &str) -> Result<String, UiReadError> {
-    text(query, "subject")?.ok_or_else(|| UiReadError::Invalid("subject is missing".to_owned()))
-}
-
-/// The value of a parameter, unless it is absent or empty.
-fn text(query: &str, name: &str) -> Result<Option<String>, UiReadError> {
-    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    let Some((_, value)) = pairs.find(|(key, value)| *key == name && !value.is_empty()) else {
-        return Ok(None);
-    };
-    match percent_decode_str(&value.replace('+', " ")).decode_utf8() {
-        Ok(value) => Ok(Some(value.into_owned())),
-        Err(_) => Err(UiReadError::Invalid(format!("{name} is not UTF-8"))),
-    }
-}
-
-fn index(query: &str, name: &str) -> Result<Option<u64>, UiReadError> {
-    let parse = |text: String| text.parse().ok().filter(|index| *index > 0);
-    let invalid = || {
-        UiReadError::Invalid(format!(
-            "{name} is not an index, which is a whole number from 1 on"
-        ))
-    };
-    text(query, name)?
-        .map(|text| parse(text).ok_or_else(invalid))
-        .transpose()
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::console::{
 use crate::consumers::{ConsumerHttpClient, workers};
 
 /// Short names for what the page shows.
-const HELPERS: &str = "
+pub(crate) const HELPERS: &str = "
     window.texts = (selector) => [...document.querySelectorAll(selector)].map((it) => it.textContent).join('|');
     window.shows = (text) => document.body.innerText.includes(text);
     window.indexes = () => [...document.querySelectorAll('.index')].map((it) => Number(it.textContent.slice(1)));
@@ -41,12 +41,12 @@ async fn append(client: &Client, operations: impl IntoIterator<Item = NewOperati
     client.append(Append::new(operations)).await.expect("an append");
 }
 
-async fn run(browser: &mut HeadlessBrowser, script: &str) {
+pub(crate) async fn run(browser: &mut HeadlessBrowser, script: &str) {
     browser.evaluate(script).await.expect(script);
 }
 
 /// Follows a link or presses a button with the keyboard.
-async fn enter(browser: &mut HeadlessBrowser, selector: &str) {
+pub(crate) async fn enter(browser: &mut HeadlessBrowser, selector: &str) {
     run(
         browser,
         &format!("document.querySelector({}).focus()", json!(selector)),
@@ -55,7 +55,7 @@ async fn enter(browser: &mut HeadlessBrowser, selector: &str) {
     browser.press("Enter", 13).await;
 }
 
-async fn type_prefix(browser: &mut HeadlessBrowser, prefix: &str) {
+pub(crate) async fn type_prefix(browser: &mut HeadlessBrowser, prefix: &str) {
     let typing = format!(
         "prefix.value = {}; prefix.dispatchEvent(new Event('input'))",
         json!(prefix)
@@ -63,7 +63,7 @@ async fn type_prefix(browser: &mut HeadlessBrowser, prefix: &str) {
     run(browser, &typing).await;
 }
 
-async fn expect_texts(browser: &mut HeadlessBrowser, selector: &str, expected: &str) {
+pub(crate) async fn expect_texts(browser: &mut HeadlessBrowser, selector: &str, expected: &str) {
     let is_shown = format!("texts({}) === {}", json!(selector), json!(expected));
     wait_until(browser, selector, &is_shown).await;
 }
@@ -294,10 +294,10 @@ async fn browser_shows_subjects_and_follows_their_events() {
 }
 
 #[test_support::test(Browser)]
-async fn an_open_page_replaces_an_erased_event() {
+async fn an_open_page_replaces_erased_events_and_drops_expired_ones() {
     let mut browser = HeadlessBrowser::start().await;
     let raftctl = || processes::binaries::path("raftctl");
-    let server = DevServer::start_binary(raftctl(), &["--allow-erasure"]).unwrap();
+    let server = DevServer::start_binary(raftctl(), &["--allow-erasure", "--expire=jobs/=1s"]).unwrap();
     let client = server.client().unwrap();
     append(&client, [NewOperation::new("s3cret").subject("users/ann")]).await;
     let arguments = ["--endpoints", server.address(), "ui", "--port", "0"].map(str::to_owned);
@@ -308,7 +308,7 @@ async fn an_open_page_replaces_an_erased_event() {
     browser.open(&overview, &format!("{FAILURES}{HELPERS}")).await;
     wait_until(&mut browser, "the operation", "shows('s3cret')").await;
     browser.open(&format!("http://{address}/events"), "").await;
-    expect_texts(&mut browser, ".event pre", "s3cret").await;
+    expect_texts(&mut browser, ".event:has([href*=ann]) pre", "s3cret").await;
 
     let erase = [
         "--endpoints",
@@ -330,6 +330,49 @@ async fn an_open_page_replaces_an_erased_event() {
         "shows('(erased)') && !shows('s3cret')",
     )
     .await;
+    expect_expiry(&mut browser, &server, &address).await;
+}
+
+/// A consumer keeps a job from expiring until the page has shown it.
+async fn expect_expiry(browser: &mut HeadlessBrowser, server: &DevServer, address: &str) {
+    let client = server.client().unwrap();
+    let add = [
+        "--endpoints",
+        server.address(),
+        "consumer",
+        "add",
+        "held",
+        "--start=first",
+    ];
+    processes::process::run(processes::binaries::path("raftctl"), &add, b"")
+        .await
+        .expect(0, &[]);
+    let job = NewOperation::new("a-job").subject("jobs/1");
+    append(&client, [job, NewOperation::new("an-order").subject("orders/1")]).await;
+    wait_until(browser, "the job", "shows('a-job')").await;
+    run(
+        browser,
+        "[...operations.querySelectorAll('button')].find((it) => it.textContent.includes('a-job')).click()",
+    )
+    .await;
+    expect_texts(browser, "#content", "a-job").await;
+    client.delete_consumer("held").await.unwrap();
+    let is_gone = "shows('an-order') && !shows('a-job') && shows('expired')";
+    wait_until(browser, "the expiry in the list and the details", is_gone).await;
+    for (query, expected) in [
+        (
+            "",
+            "shows('an-order') && texts('#subjects').includes('orders/') && !texts('#subjects').includes('jobs/')",
+        ),
+        ("?from=2", "shows('an-order')"),
+        ("?subject=jobs/1", "list.children.length === 0"),
+    ] {
+        browser.open(&format!("http://{address}/events{query}"), "").await;
+        let is_shown = format!(
+            "location.search === '{query}' && shows('may have expired') && !shows('a-job') && problem.hidden && {expected}"
+        );
+        wait_until(browser, "the events that are kept", &is_shown).await;
+    }
 }
 
 #[test_support::test(Browser)]

@@ -210,6 +210,7 @@ async fn a_member_with_a_state_machine_leaves_nothing_after_sigterm() {
     assert!(dev.wait().await.success(), "{:?}", dev.stderr());
     assert_eq!(dev.stdout(), [line]);
     let warnings = dev.stderr().join("\n");
+    assert!(warnings.contains("/ shows the cluster"), "{warnings}");
     assert!(!warnings.contains("reads too slowly"), "{warnings}");
     assert_eq!(temporary.path().read_dir().unwrap().count(), 0);
 

@@ -16,6 +16,7 @@ mod bad_operations;
 mod compose;
 mod concurrent_submissions;
 mod console;
+mod console_consumer;
 mod console_events;
 mod consumers;
 mod deleted_data;

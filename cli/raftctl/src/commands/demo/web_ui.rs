@@ -1,6 +1,7 @@
 //! Serves the web UI that shows the demo's cluster.
 
 use raftlog_client::{Credentials, Endpoint};
+use raftlog_web_ui::consumer::UiActionPolicy;
 
 use super::{certificates::DemoCertificates, plan};
 use crate::{
@@ -14,7 +15,7 @@ pub(super) fn serve(options: &plan::DemoConfig<'_>) -> String {
     match open(options) {
         Ok(page) => {
             let lines = format!("{} shows the cluster\n{}", page.url(), page.events_line());
-            tokio::spawn(page.serve());
+            tokio::spawn(page.serve(UiActionPolicy::Allowed));
             lines
         }
         Err(CliError::Exit { message, .. }) => format!("no page shows the cluster: {message}"),

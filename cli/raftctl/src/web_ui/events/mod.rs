@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use raftlog_application::attributes::check_subject;
 use raftlog_client::{Client, Error, LoggedOperation, OperationLog, Options, Selection, SubjectQuery};
 use raftlog_health::ObservedConsumer;
-use raftlog_proto::reason;
+use raftlog_web_ui::UiRequestError;
 use raftlog_web_ui::events::{
     EventDataFormat, UiConsumerProgress, UiEventSource, UiHistoryPage, UiHistoryQuery, UiLogEvent,
-    UiReadError, UiSubjectFilter, UiSubjectPage, UiSubjectWaitCause, UiSubjectsQuery,
+    UiSubjectFilter, UiSubjectPage, UiSubjectWaitCause, UiSubjectsQuery,
 };
 
-use super::operations;
+use super::request::{admit, request_error};
 use crate::{
     cluster::retained::read_retained,
     diagnosis::{
@@ -101,12 +100,15 @@ impl UiEventReader {
         } else {
             selection.last(count)
         };
-        let mut read = self.log.read_selected(selection.allow_stale(is_stale));
+        let mut read = self
+            .log
+            .read_selected(selection.allow_stale(is_stale).skip_expired(true));
         // Only one batch at a time is in memory with all of its data.
         while let Some(batch) = read.next().await? {
             history.events.extend(batch.operations.into_iter().map(event));
         }
         history.searched_through = read.searched_through().unwrap_or_default();
+        history.expired_through = Some(read.expired_through()).filter(|index| *index > 0);
         history.has_more = history.events.len() > EVENTS_MAX;
         if query.is_oldest {
             history.events.truncate(EVENTS_MAX);
@@ -126,17 +128,17 @@ enum UiReadConsistency {
 }
 
 impl UiEventSource for UiEventReader {
-    async fn subjects(&self, query: &UiSubjectsQuery) -> Result<UiSubjectPage, UiReadError> {
+    async fn subjects(&self, query: &UiSubjectsQuery) -> Result<UiSubjectPage, UiRequestError> {
         admit(&[&query.prefix, &query.after])?;
         let list = read_retained(query.from, |from| self.list(query, from));
-        let (subjects, kept_from) = list.await.map_err(read_error)?;
+        let (subjects, kept_from) = list.await.map_err(request_error)?;
         Ok(UiSubjectPage {
             kept_from,
             ..subjects
         })
     }
 
-    async fn history(&self, query: &UiHistoryQuery) -> Result<UiHistoryPage, UiReadError> {
+    async fn history(&self, query: &UiHistoryQuery) -> Result<UiHistoryPage, UiRequestError> {
         match &query.filter {
             UiSubjectFilter::All => admit(&[])?,
             UiSubjectFilter::Prefix(text) | UiSubjectFilter::Subject(text) => admit(&[text])?,
@@ -147,18 +149,18 @@ impl UiEventSource for UiEventReader {
             Err(Error::Failed(_)) => read(UiReadConsistency::Stale).await,
             response => response,
         };
-        let (history, kept_from) = response.map_err(read_error)?;
+        let (history, kept_from) = response.map_err(request_error)?;
         Ok(UiHistoryPage { kept_from, ..history })
     }
 
-    async fn progress(&self, subject: &str) -> Result<Vec<UiConsumerProgress>, UiReadError> {
+    async fn progress(&self, subject: &str) -> Result<Vec<UiConsumerProgress>, UiRequestError> {
         admit(&[subject])?;
         let listed = consumers::list(&self.client, ConsumerSelection::OfSubject(subject)).await;
-        let all = listed.map_err(read_error)?;
+        let all = listed.map_err(request_error)?;
         Ok(all.iter().map(|observed| progress(observed, subject)).collect())
     }
 
-    async fn data(&self, index: u64) -> Result<Bytes, UiReadError> {
+    async fn data(&self, index: u64) -> Result<Bytes, UiRequestError> {
         admit(&[])?;
         let read = |freshness| {
             self.log
@@ -170,32 +172,9 @@ impl UiEventSource for UiEventReader {
             Err(Error::Failed(_)) => read(UiReadConsistency::Stale).await,
             response => response,
         };
-        let operation = read.map_err(read_error)?.operations.pop();
-        let absent = || UiReadError::Invalid(format!("event {index} is not committed yet"));
+        let operation = read.map_err(request_error)?.operations.pop();
+        let absent = || UiRequestError::Invalid(format!("event {index} is not committed yet"));
         operation.map(|operation| operation.data).ok_or_else(absent)
-    }
-}
-
-/// Rejects a request for these subjects or prefixes that the cluster would reject.
-fn admit(texts: &[&str]) -> Result<(), UiReadError> {
-    if let Some(rejection) = operations::rejection() {
-        return Err(UiReadError::Forbidden(rejection));
-    }
-    let checked = texts.iter().try_for_each(|text| check_subject(text));
-    checked.map_err(|invalid| UiReadError::Invalid(invalid.to_string()))
-}
-
-fn read_error(error: Error) -> UiReadError {
-    match error {
-        Error::Refused { reason, message }
-            if [reason::UNAUTHENTICATED, reason::FORBIDDEN].contains(&reason.as_str()) =>
-        {
-            UiReadError::Forbidden(message)
-        }
-        Error::NoLongerHeld { first_index, .. } => {
-            UiReadError::Dropped(format!("the events before index {first_index} were dropped"))
-        }
-        error => UiReadError::Failed(error.to_string()),
     }
 }
 

@@ -1,6 +1,6 @@
 // Shows text of users. Characters that are invisible, or that change the order of others, appear as their code points.
 
-import { make } from '../dom.js';
+import { make } from './dom.js';
 
 // Tabs and line feeds show themselves, and so do the parts that join an emoji.
 const HIDDEN = /(?![\t\n]|(?<=[\p{Extended_Pictographic}\p{Emoji_Modifier}]\ufe0f?)\u200d|(?<=\p{Extended_Pictographic})\ufe0f)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;

@@ -10,10 +10,19 @@ const FAILURES = {
     advice: 'This page may not read these events. Its server needs the permission “read”. If that is limited to some prefixes, enter one of them.',
     retryMs: 30_000,
   },
+  404: { state: 'Not found', advice: 'There is no such consumer. The view “Cluster” lists them.', retryMs: 2_000 },
   410: { state: 'Dropped', advice: 'The cluster no longer keeps these events. Go to the newest.', retryMs: 2_000 },
   502: { state: 'Not up to date', advice: 'The cluster does not answer, or answers with an error. The page keeps trying, and the view “Cluster” shows what is wrong.', retryMs: 2_000 },
 };
 const DISCONNECTED = { state: 'Disconnected', advice: 'The server of this page does not answer: start it again. The page keeps trying.', retryMs: 2_000 };
+
+// The parameters with a value. Slashes stay readable.
+export function query(parameters) {
+  const given = Object.entries(parameters).filter(([, value]) => value);
+  return given.length === 0 ? '' : `?${new URLSearchParams(given).toString().replaceAll('%2F', '/')}`;
+}
+
+export const addressOfConsumer = (name) => `/consumer${query({ name })}`;
 
 // Returns the body as `json` or `arrayBuffer`. Throws an error with the fields of a failure.
 export async function ask(path, body, signal = new AbortController().signal) {
