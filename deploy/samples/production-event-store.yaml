@@ -18,6 +18,8 @@ spec:
     secretName: s3
   # For personal data: see docs/operating/erasure.md.
   #allowErasure: true
+  # For jobs and telemetry: see docs/operating/expiry.md.
+  #expire: [{prefix: jobs/, after: 7d}]
   storage:
     # Each volume holds the whole history, compressed. The storage class needs allowVolumeExpansion.
     size: 20Gi

@@ -63,7 +63,7 @@ pub fn rfc3339(micros: u64) -> Option<String> {
 }
 
 /// A number with its noun, such as `1 operation` or `2 operations`.
-pub(crate) fn count(number: u64, noun: &str) -> String {
+pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 

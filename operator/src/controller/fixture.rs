@@ -3,8 +3,9 @@
 use std::ops::RangeInclusive;
 
 use raftlog_proto::v1::{
-    Configuration, ExecutorStatus, HistoryState, HistoryStatus, KeptHistory, Leader, Member, MemberProgress,
-    NodeStatus, ReplicatorStatus, Role, membership_change::Change,
+    Configuration, ExecutorStatus, ExpiryStatus, HistoryState, HistoryStatus, KeptHistory, Leader, Member,
+    MemberProgress, NodeStatus, PrefixExpiry, PrefixExpiryState, ReplicatorStatus, Role,
+    membership_change::Change,
 };
 use serde_json::Value;
 
@@ -51,6 +52,24 @@ pub(crate) struct RaftClusterFixture {
 }
 
 impl RaftClusterFixture {
+    /// The report of a leader that applies the rule `jobs/=1m`.
+    pub(crate) fn active_expiry() -> ExpiryStatus {
+        let prefix = PrefixExpiry {
+            prefix: "jobs/".into(),
+            state: PrefixExpiryState::Active.into(),
+            rule: "jobs/=1m".into(),
+            after_milliseconds: 60_000,
+            next_time_micros: 1_800_000_000_000_000,
+            next_operations: Some(12),
+            ..PrefixExpiry::default()
+        };
+        ExpiryStatus {
+            configured_rules: vec![prefix.rule.clone()],
+            prefixes: vec![prefix],
+            ..ExpiryStatus::default()
+        }
+    }
+
     /// No object exists yet.
     pub(crate) fn new(spec: &str) -> Self {
         Self {

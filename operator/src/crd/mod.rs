@@ -12,6 +12,8 @@ pub mod duration;
 #[allow(unreachable_pub)]
 pub mod executor;
 #[allow(unreachable_pub)]
+pub mod expiry;
+#[allow(unreachable_pub)]
 pub mod extras;
 #[allow(unreachable_pub)]
 pub mod http_api;

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::expiry::{ExpiryRuleSpec, parse_rules};
 use super::validator::CrdValidator;
 use super::{RaftCluster, RaftClusterStatus};
 use crate::resources::tests::cluster;
@@ -368,6 +369,7 @@ fn invalid_specs_are_refused_with_advice() {
 fn invalid_settings_of_erasure_are_refused_with_advice() {
     let validator = CrdValidator::of::<RaftCluster>();
     for (spec, part) in [
+        ("expire: [{prefix: jobs/, after: 7d}]", "expire needs"),
         ("allowErasure: true", "allowErasure needs"),
         (
             "allowErasure: true\nreplicator: {retention: {all: true}}",
@@ -498,5 +500,43 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
             rejection.contains(part) && rejection.is_empty() == part.is_empty(),
             "{before} to {after}, {formed_with:?}: {rejection}"
         );
+    }
+}
+
+#[test]
+fn the_rules_of_expiry_are_valid_if_nodes_accept_them() {
+    const EVENT_STORE: &str = "replicator: {retention: {all: true}, executor: {none: {}}}";
+    let validator = CrdValidator::of::<RaftCluster>();
+    for (rules, part) in [
+        (
+            "{prefix: jobs/, after: 9999d}, {prefix: 'a=$(b),', after: 1d, atLatest: 24h}",
+            "",
+        ),
+        (
+            "{prefix: a, after: 60s, atLatest: 1m}, {prefix: b, after: 99999h, atLatest: 9999999m}",
+            "",
+        ),
+        ("{prefix: a, after: 1d, atLatest: 1439m}", "less than its after"),
+        ("{prefix: a, after: '7', atLatest: 8d}", "for example 7d"),
+        ("{prefix: a, after: 0s}", "for example 7d"),
+        ("{prefix: a, after: 1d, atLatest: ''}", "for example 14d"),
+        ("{prefix: '', after: 1d}", "for example jobs/"),
+        ("{prefix: $erase, after: 1d}", "for example jobs/"),
+        (r#"{prefix: "orders/=1s\na", after: 1d}"#, "for example jobs/"),
+        (
+            &format!("{{prefix: {}, after: 1d}}", "ä".repeat(129)),
+            "for example jobs/",
+        ),
+        ("{prefix: a/b, after: 1d}, {prefix: a/, after: 2d}", "overlap"),
+        ("{prefix: a, after: 1d}, {prefix: a, after: 2d}", "overlap"),
+    ] {
+        let spec = format!("{EVENT_STORE}\nexpire: [{rules}]");
+        let rejection = rejection_of_spec(&validator, &spec);
+        assert!(
+            rejection.contains(part) && rejection.is_empty() == part.is_empty(),
+            "{rules}: {rejection}"
+        );
+        let parsed = parse_rules(cluster(&spec).spec.expire.iter().map(ExpiryRuleSpec::text));
+        assert_eq!(parsed.is_ok(), part.is_empty(), "{rules}: {parsed:?}");
     }
 }

@@ -14,6 +14,7 @@ use super::access::{AccessSpec, PREFIX_RULES_ARE_OPEN, PREFIX_RULES_RESTRICT};
 use super::bounds;
 use super::clients::{ArchiveSpec, BootstrapSpec, ConsoleSpec};
 use super::duration::{DurationText, default_range};
+use super::expiry::{ExpiryRuleSpec, PREFIXES_DISJOINT};
 use super::extras::{self, ExtraVolume};
 use super::http_api::HttpApiSpec;
 use super::pod_rules::{self, ANNOTATIONS_FIT, NO_RESERVED_KEYS};
@@ -59,10 +60,8 @@ use super::tls::TlsSpec;
         "bootstrap cannot be added, as it is for the first start: create a new RaftCluster"
     ),
     validation = Rule::new(PREFIX_RULES_RESTRICT).message(PREFIX_RULES_ARE_OPEN),
-    validation = Rule::new(ERASURE_IS_POSSIBLE).message(
-        "allowErasure needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and \
-         replicator.executor to none: {}"
-    ),
+    validation = needs_event_store("allowErasure", "!self.spec.allowErasure"),
+    validation = needs_event_store("expire", "self.spec.expire.size() == 0"),
     validation = Rule::new(bootstrap_update_rule()).message(
         "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every \
          operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
@@ -238,6 +237,15 @@ pub struct RaftClusterSpec {
     #[schemars(with = "bool")]
     pub allow_erasure: Option<bool>,
 
+    /// Rules that remove the operations of a prefix at an age. All other subjects are kept. This needs replicator.retention.all and the
+    /// executor none. A change restarts the pods, and a new or shorter rule acts an hour later.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(validation = Rule::new(PREFIXES_DISJOINT).message(
+        "the prefixes in expire may not overlap, as jobs/ and jobs/mail/ do: give each subject at most one rule"
+    ))]
+    pub expire: Vec<ExpiryRuleSpec>,
+
     /// Format and level of the logs of nodes and replicators.
     #[serde(default)]
     pub log: LoggingSpec,
@@ -254,10 +262,19 @@ impl RaftClusterSpec {
     }
 }
 
-/// Nodes would reject every erasure in any other cluster.
-const ERASURE_IS_POSSIBLE: &str = "!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator) && \
-     has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && \
-     has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))";
+/// A rule for a field whose feature nodes reject in any other cluster. `is_off` says whether the field's value turns the feature off.
+fn needs_event_store(field: &str, is_off: &str) -> kube::core::Rule {
+    let rule = format!(
+        "!has(self.spec.{field}) || {is_off} || (has(self.spec.replicator) && \
+         has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && \
+         has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))"
+    );
+    let message = format!(
+        "{field} needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and \
+         replicator.executor to none: {{}}"
+    );
+    kube::core::Rule::new(rule).message(message.as_str())
+}
 
 /// A rule for the size of a volume.
 const WHOLE_SIZE: &str = "self.matches('^[1-9][0-9]{0,14}(k|M|G|T|Ki|Mi|Gi|Ti)?$')";

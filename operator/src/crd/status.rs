@@ -64,9 +64,12 @@ pub struct RaftClusterStatus {
     /// The archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
+    /// New or shorter rules of spec.expire that are in their grace period.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub announced_expiry: Vec<AnnouncedExpiryStatus>,
     /// Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,
     /// StorageResizeUnsupported, `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
-    /// `HistoryIncomplete`, `VolumeNearlyFull`, ReconciliationPaused, Reconciling, Stalled.
+    /// `HistoryIncomplete`, `VolumeNearlyFull`, `ExpiryPending`, `ExpiryHeldBack`, ReconciliationPaused, Reconciling, Stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -78,6 +81,7 @@ impl RaftClusterStatus {
         let mut second = self.clone();
         second.first_index = None;
         second.feature_level = None;
+        second.announced_expiry.clear();
         for member in &mut second.members {
             member.first_index = None;
         }
@@ -91,6 +95,17 @@ impl RaftClusterStatus {
         }
         [second, first]
     }
+}
+
+/// A rule of expiry in its grace period.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AnnouncedExpiryStatus {
+    /// The rule, such as jobs/=7d.
+    pub rule: String,
+    /// When it begins to act, in RFC 3339.
+    pub time: String,
+    /// The number of operations that will be old enough then; updated at most every ten seconds.
+    pub operations: i64,
 }
 
 /// The images in use: those of the spec, or else the operator's defaults.

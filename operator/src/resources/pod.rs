@@ -14,6 +14,7 @@ use super::requests::{self, ResourceRequests};
 use super::stopping::{grace_seconds, replicator_lingers_seconds, state_machine_grace_seconds};
 use super::{bootstrap, executor, extras, http_api, state_machine, tls};
 use crate::crd::RaftCluster;
+use crate::crd::expiry::ExpiryRuleSpec;
 use crate::crd::spec::RaftSpec;
 use crate::crd::status::ClusterImages;
 
@@ -28,6 +29,8 @@ const SOCKET: &str = "unix:///run/raftlog/replicator.sock";
 pub const RETAIN_ALL_VARIABLES: [&str; 2] = [NODE_RETAIN_ALL, REPLICATOR_RETAIN_ALL];
 const NODE_RETAIN_ALL: &str = "RAFT_RETAIN_ALL";
 const REPLICATOR_RETAIN_ALL: &str = "REPLICATOR_RETAIN_ALL";
+/// The variable of `--expire`, with a line for each rule.
+pub const EXPIRE_VARIABLE: &str = "RAFT_EXPIRE";
 
 /// The settings of a template that a cluster keeps as they are, because a change would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -225,6 +228,7 @@ fn node(
         // Images before 0.4.0 ignore the variable, and cannot erase. They would reject a flag.
         environment.push(variable("RAFT_ALLOW_ERASURE", "true"));
     }
+    environment.extend(expiry_rules(&spec.expire));
     let mut volume_mounts = mounts(cluster, "node");
     if kept.certificates {
         environment.extend(tls::node_variables(cluster));
@@ -245,6 +249,14 @@ fn node(
     });
     set_arguments(&mut container, cluster, Vec::new());
     container
+}
+
+/// The variable with the rules of expiry, if there are any. Images before 0.5.0 ignore it, and keep everything.
+fn expiry_rules(rules: &[ExpiryRuleSpec]) -> Option<Value> {
+    let lines: Vec<String> = rules.iter().map(ExpiryRuleSpec::text).collect();
+    // Kubernetes would turn `$$` and `$(NAME)` into another prefix.
+    let escaped = lines.join("\n").replace('$', "$$");
+    (!rules.is_empty()).then(|| variable(EXPIRE_VARIABLE, &escaped))
 }
 
 /// The variable that ends `--retain-all`, if the spec drops operations. Nodes and replicators remember that setting until they are told
@@ -539,6 +551,16 @@ mod tests {
         let labels = &template["metadata"]["labels"];
         assert_eq!(labels["app.kubernetes.io/instance"], "demo");
         assert_eq!(labels["team"], "blue");
+    }
+
+    #[test]
+    fn nodes_get_the_rules_of_expiry_as_they_are_written() {
+        let expiring = cluster(
+            "expire: [{prefix: jobs/, after: 7d}, {prefix: 'a$(POD_NAME)', after: 1d, atLatest: 2d}]",
+        );
+        let template = template(&expiring, &images());
+        let variables = template["spec"]["containers"][0]["env"].as_array().unwrap();
+        assert!(variables.contains(&variable("RAFT_EXPIRE", "jobs/=7d\na$$(POD_NAME)=1d..2d")));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::crd::RaftCluster;
 use crate::crd::access::PREFIX_RULES_ARE_OPEN;
 use crate::crd::clients::ArchiveSpec;
 use crate::crd::duration::DurationText;
+use crate::crd::expiry::{ExpiryRuleSpec, parse_rules};
 use crate::crd::replicator::{ExecutingReplicatorsSpec, HistoryRetentionSpec, ReplicatorSpec};
 use crate::resources::access::has_open_prefix_rules;
 
@@ -33,6 +34,7 @@ pub(super) fn validate(cluster: &RaftCluster) -> anyhow::Result<()> {
         parse("storage.replaceLostAfter", after)?;
     }
     validate_replicator(&spec.replicator)?;
+    parse_rules(spec.expire.iter().map(ExpiryRuleSpec::text)).context("spec.expire")?;
     if has_open_prefix_rules(cluster) {
         bail!("spec.{PREFIX_RULES_ARE_OPEN}");
     }
@@ -118,6 +120,10 @@ mod tests {
     fn invalid_fields_of_an_earlier_schema_are_named() {
         for (spec, part) in [
             ("replicas: 3", ""),
+            (
+                "expire: [{prefix: '', after: 1d}]",
+                "spec.expire: the prefix is empty",
+            ),
             ("replicas: 4", "give 1, 3, 5, 7 or 9"),
             ("replicas: 11", "give 1, 3, 5, 7 or 9"),
             ("raft: {heartbeatInterval: soon}", "spec.raft.heartbeatInterval"),

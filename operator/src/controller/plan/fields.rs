@@ -33,6 +33,9 @@ const ERASE: &str = "bootstrap.archive.erase";
 const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
 /// The fields that count only until the restore is over, and have no effect afterwards.
 const RESTORE_FIELDS: [&str; 2] = [ERASE, IGNORE_ERASURES];
+/// The field that is never recorded, so that its loss only stops expiry. Released operators halt at every recorded field that they miss,
+/// which would leave pods deleting operations by rules that nobody can see or change.
+const EXPIRE: &str = "expire";
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -128,7 +131,7 @@ pub fn next(
     let spec = json!(cluster.spec);
     let is_restore_due =
         matches!(observed.record.restore, None | Some(BootstrapRestoreState::Due)) && !observed.is_formed();
-    let counts = |field: &str| !RESTORE_FIELDS.contains(&field) || is_restore_due;
+    let counts = |field: &str| field != EXPIRE && (!RESTORE_FIELDS.contains(&field) || is_restore_due);
     let present = PRUNABLE
         .iter()
         .map(String::as_str)

@@ -36,6 +36,12 @@ pub const HISTORY_INCOMPLETE: &str = "HistoryIncomplete";
 /// Type of the condition that a volume is nearly full, or full.
 pub const VOLUME_NEARLY_FULL: &str = "VolumeNearlyFull";
 
+/// Type of the condition that expiry does not follow the spec yet.
+pub const EXPIRY_PENDING: &str = "ExpiryPending";
+
+/// Type of the condition that a consumer has kept operations from expiring for longer than the age of their rule.
+pub const EXPIRY_HELD_BACK: &str = "ExpiryHeldBack";
+
 /// Type of the condition that the operator is on its way to the spec. The name is that of kstatus.
 pub const RECONCILING: &str = "Reconciling";
 
@@ -43,7 +49,7 @@ pub const RECONCILING: &str = "Reconciling";
 pub const STALLED: &str = "Stalled";
 
 /// All types, in the order of the status.
-const TYPES: [&str; 21] = [
+const TYPES: [&str; 23] = [
     "Ready",
     "Available",
     "Progressing",
@@ -62,6 +68,8 @@ const TYPES: [&str; 21] = [
     FEATURE_LEVEL_PENDING,
     HISTORY_INCOMPLETE,
     VOLUME_NEARLY_FULL,
+    EXPIRY_PENDING,
+    EXPIRY_HELD_BACK,
     "ReconciliationPaused",
     RECONCILING,
     STALLED,

@@ -60,6 +60,7 @@ pub fn status(
         members: members(context, &last.members),
         tls: tls(context),
         archive: archive(context, last.archive),
+        announced_expiry: context.announced_expiry(),
         conditions: condition::with_transition_times(conditions, &last.conditions, generation, now),
     }
 }
@@ -164,6 +165,10 @@ fn without_indexes(status: &RaftClusterStatus) -> RaftClusterStatus {
         bytes: None,
         ..archive
     });
+    for announced in &mut status.announced_expiry {
+        announced.time.clear();
+        announced.operations = 0;
+    }
     for member in &mut status.members {
         member.match_index = 0;
         member.applied_index = None;
@@ -188,13 +193,14 @@ fn number(count: usize) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus};
+    use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, PrefixExpiryState, ReplicatorStatus};
 
     use super::*;
     use crate::controller::apply::failures::ReconcileFailureTracker;
     use crate::controller::fixture::RaftClusterFixture;
     use crate::controller::report::disks;
     use crate::controller::report::executors::FailingExecutors;
+    use crate::controller::report::transitions::transitions;
     use crate::controller::view::raft::{observations, raft_of};
 
     fn first_status(world: &RaftClusterFixture) -> RaftClusterStatus {
@@ -223,6 +229,32 @@ mod tests {
             failing: executors.update(&world.observed.pods, last, Instant::now(), Timestamp::UNIX_EPOCH),
         };
         status(&context, last, Timestamp::UNIX_EPOCH)
+    }
+
+    #[test]
+    fn an_announced_rule_causes_one_warning_with_its_operations() {
+        let mut world = RaftClusterFixture::formed(3);
+        let mut last = first_status(&world);
+        let mut warnings = Vec::new();
+        for operations in [None, Some(12), Some(13)] {
+            let mut expiry = RaftClusterFixture::active_expiry();
+            expiry.prefixes[0].set_state(PrefixExpiryState::Announced);
+            expiry.prefixes[0].next_operations = operations;
+            world.pod(1).node.as_mut().unwrap().expiry = Some(expiry);
+            let status = first_status(&world);
+            warnings.extend(transitions(&last, &status));
+            last = status;
+        }
+        let [(_, reason, message)] = warnings.try_into().unwrap();
+        assert_eq!(reason, "ExpiryAnnounced");
+        for part in [
+            "jobs/=1m",
+            "12 operations",
+            "2027-01-15T08:00:00",
+            "older clients",
+        ] {
+            assert!(message.contains(part), "{message}");
+        }
     }
 
     #[test]

@@ -2,10 +2,11 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
+use raftlog_health::words;
 
 use super::condition::{
-    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, HISTORY_INCOMPLETE, OPERATIONS_PARKED, RESTORED,
-    STATE_DIVERGED,
+    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, EXPIRY_HELD_BACK, HISTORY_INCOMPLETE,
+    OPERATIONS_PARKED, RESTORED, STATE_DIVERGED,
 };
 use super::conditions::degraded::NODE_MISSING;
 use super::conditions::parked::PARKING_FULL;
@@ -19,10 +20,11 @@ use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::images::IMAGE_TOO_OLD;
 use crate::controller::plan::terminating::VOLUME_TERMINATING;
 use crate::controller::view::memory::OOM_KILLED;
-use crate::crd::status::RaftClusterStatus;
+use crate::crd::status::{AnnouncedExpiryStatus, RaftClusterStatus};
+use crate::text::excerpt;
 
 /// Conditions that are a problem while they are true.
-const PROBLEMS: [&str; 10] = [
+const PROBLEMS: [&str; 11] = [
     "Degraded",
     "QuorumAtRisk",
     "ExecutionLagging",
@@ -33,6 +35,7 @@ const PROBLEMS: [&str; 10] = [
     CERTIFICATE_EXPIRING,
     ARCHIVE_BEHIND,
     HISTORY_INCOMPLETE,
+    EXPIRY_HELD_BACK,
 ];
 /// Conditions that are a problem while they are false.
 const GOALS: [&str; 2] = ["Ready", "Available"];
@@ -61,8 +64,8 @@ pub fn is_new_rejection(last: &RaftClusterStatus, rejection: &CustomResourceReje
     })
 }
 
-/// Type, reason and message of an Event for a new leader or feature level, for volumes that are filling, for the archive, and
-/// for each condition that became true or false.
+/// Type, reason and message of an Event for a new leader or feature level, for volumes that are filling, for the archive,
+/// for announced expiry, and for each condition that became true or false.
 pub fn transitions(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<(EventType, String, String)> {
     let new_leader = status.leader.as_ref().filter(|_| status.leader != last.leader);
     let leader = new_leader.map(|leader| {
@@ -90,7 +93,32 @@ pub fn transitions(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<
         .chain(raised)
         .chain(filling)
         .chain(of_archive(last, status))
+        .chain(of_expiry(last, status))
         .chain(conditions)
+        .collect()
+}
+
+fn of_expiry(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<(EventType, String, String)> {
+    let is_new = |announced: &&AnnouncedExpiryStatus| {
+        last.announced_expiry
+            .iter()
+            .all(|known| known.rule != announced.rule)
+    };
+    let warning = |announced: &AnnouncedExpiryStatus| {
+        let message = format!(
+            "the rule {} acts from {} on, and removes {} at first; unfiltered replays by older clients will then fail. If it is a \
+             mistake, correct spec.expire in time for all pods to restart",
+            excerpt(&announced.rule),
+            announced.time,
+            words::count(announced.operations.unsigned_abs(), "operation")
+        );
+        (EventType::Warning, "ExpiryAnnounced".to_owned(), message)
+    };
+    status
+        .announced_expiry
+        .iter()
+        .filter(is_new)
+        .map(warning)
         .collect()
 }
 

@@ -110,6 +110,20 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
 }
 
 #[test]
+fn the_loss_of_expire_only_stops_expiry() {
+    let mut world = running(&format!("{ALL}\nexpire: [{{prefix: jobs/, after: 7d}}]"));
+    let recorded: Vec<_> = world.observed.fields.as_ref().unwrap().present.keys().collect();
+    assert_eq!(
+        recorded,
+        ["replicator.retention.all"],
+        "an older operator reads this record"
+    );
+    observe_spec(&mut world, ALL, 1, false);
+    assert_eq!(lost(&world), "");
+    assert_eq!(world.template(), running(ALL).template());
+}
+
+#[test]
 fn nothing_but_labels_changes_until_the_fields_return() {
     let mut world = running(SIGNED);
     observe_spec(&mut world, UNSIGNED, 1, false);

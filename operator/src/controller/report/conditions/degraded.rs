@@ -175,6 +175,7 @@ impl ClusterStatusContext<'_> {
             self.resize_unsupported(),
             self.certificate_expiring(),
             self.archive_behind(),
+            self.expiry_held_back(),
         ];
         let other = others.into_iter().find(|other| other.is_true == Some(true))?;
         let message = format!("{} is true: its message says what to do", other.kind);

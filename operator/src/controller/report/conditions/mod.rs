@@ -6,6 +6,7 @@ pub mod availability;
 mod convergence;
 pub mod degraded;
 mod diverged;
+mod expiry;
 mod feature_level;
 #[cfg(test)]
 mod finding_tests;
@@ -94,6 +95,8 @@ pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<StatusConditionValu
         context.feature_level_pending(),
         context.history_incomplete(),
         context.volume_nearly_full(),
+        context.expiry_pending(),
+        context.expiry_held_back(),
         context.paused(),
         context.reconciling(),
         context.stalled(),
