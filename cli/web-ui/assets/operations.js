@@ -1,7 +1,7 @@
 // Lists the latest operations, all or those with some subjects, and shows the details of one of them.
 
 import { find, make, write } from './dom.js';
-import { query } from './events/address.js';
+import { query } from './requests.js';
 import { bytes, nodes, number } from './words.js';
 
 const REFRESH_MS = 1_000;
@@ -70,14 +70,20 @@ function showList(operations, unreadable, ifEmpty) {
     const [index, text, state, size, subject, time] = button.children;
     button.value = operation.index;
     write(index, number(operation.index));
-    write(text, operation.erased ? '(erased)' : operation.text);
+    write(text, removal(operation) ?? operation.text);
     write(state, operation.state.replace('-', ' '));
     state.className = ['skipped', 'parked', 'dropped'].includes(operation.state) ? 'bad' : 'quiet';
-    write(size, bytes(operation.bytes));
+    write(size, operation.expired ? '' : bytes(operation.bytes));
     write(subject, operation.subject);
     write(time, operation.time === null ? '' : moment(operation.time));
     time.dateTime = operation.time ?? '';
   });
+}
+
+// The text in place of data that is gone.
+function removal({ erased, expired }) {
+  if (expired) return '(expired)';
+  return erased ? '(erased)' : null;
 }
 
 function fact(name, value) {
@@ -97,8 +103,8 @@ function show(details) {
     if (numbers.length) facts.push(...fact(name, nodes(numbers)));
   }
   find('facts').replaceChildren(...facts);
-  find('content').hidden = details.content === null;
-  write(find('content'), details.erased ? '(erased)' : details.content ?? '');
+  find('content').hidden = details.content === null && !details.expired;
+  write(find('content'), removal(details) ?? details.content ?? '');
   find('among-events').hidden = details.content === null;
   find('among-events').href = `/events${query({ subject: details.subject, to: details.index })}`;
 }

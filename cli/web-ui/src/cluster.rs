@@ -132,6 +132,9 @@ pub struct UiOperation {
     /// It is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
+    /// It has expired, so its data and attributes are gone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub expired: bool,
 }
 
 /// All that is known about an operation.
@@ -170,6 +173,9 @@ pub struct UiOperationDetails {
     /// It is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
+    /// It has expired, so its data and attributes are gone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub expired: bool,
 }
 
 /// Something that is wrong.

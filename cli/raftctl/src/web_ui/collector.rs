@@ -6,7 +6,11 @@ use raftlog_web_ui::{
     UiClusterState, UiHealthFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource,
 };
 
-use super::{RESPONSE_TIMEOUT, consumers, operations::UiOperationReader, read_probe::ReadLatencyProbe};
+use super::{
+    RESPONSE_TIMEOUT, consumers,
+    operations::{OperationLookupOutcome, UiOperationReader},
+    read_probe::ReadLatencyProbe,
+};
 use crate::{
     cluster::{parking, status_collector::ClusterStatusCollector},
     diagnosis::{
@@ -106,7 +110,12 @@ impl UiStateSource for UiStateCollector {
     async fn operation(&self, index: u64) -> UiOperationDetails {
         let nodes = self.nodes().await;
         let replicators = self.operations.replicators(&nodes).await.unwrap_or_default();
-        let read = self.operations.content(&replicators, index).await;
+        let found = self.operations.content(&replicators, index).await;
+        let expired = matches!(found, Some(OperationLookupOutcome::Expired));
+        let read = match found {
+            Some(OperationLookupOutcome::Kept(operation)) => Some(*operation),
+            Some(OperationLookupOutcome::Expired) | None => None,
+        };
         let health = ClusterHealth::new(&nodes);
         let mut location = locate(index, &health, &[], None);
         // Without replicators, the web UI may not read operations.
@@ -132,6 +141,7 @@ impl UiStateSource for UiStateCollector {
             subject: read.as_ref().map(|read| read.subject.clone()),
             submitter: read.as_ref().map(|read| read.submitter.clone()),
             erased: read.as_ref().is_some_and(|read| read.erased),
+            expired,
             headers: read.map(|read| read.headers),
         }
     }

@@ -9,7 +9,7 @@ use std::{
 use anyhow::bail;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
 use raftlog_health::{NodeObservation, member};
-use raftlog_proto::v1::LoggedOperation;
+use raftlog_proto::{reason, v1::LoggedOperation};
 use raftlog_web_ui::UiOperation;
 use tokio::task::JoinSet;
 
@@ -153,10 +153,19 @@ impl UiOperationReader {
         for &index in indexes {
             let log = self.log.clone();
             let replicator = endpoint.clone();
-            requests.spawn(async move { log.operation_of(&replicator, index, RESPONSE_TIMEOUT).await });
+            requests.spawn(async move {
+                match look_up(&log, &replicator, index).await? {
+                    OperationLookupOutcome::Kept(operation) => Some(listed(&operation)),
+                    OperationLookupOutcome::Expired => Some(UiOperation {
+                        index,
+                        expired: true,
+                        ..UiOperation::default()
+                    }),
+                }
+            });
         }
         let responses = requests.join_all().await;
-        responses.iter().flatten().map(listed).collect()
+        responses.into_iter().flatten().collect()
     }
 
     /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
@@ -179,22 +188,33 @@ impl UiOperationReader {
         Ok(operations.iter().rev().map(listed).collect())
     }
 
-    /// Reads an operation from the first replicator that still has it.
+    /// Reads an operation from the first replicator that still has it, or knows that it has expired.
     pub(super) async fn content(
         &self,
         answering: &[ReachableReplicator],
         index: u64,
-    ) -> Option<LoggedOperation> {
+    ) -> Option<OperationLookupOutcome> {
         for replicator in answering {
-            if let Ok(read) = self
-                .log
-                .operation_of(&replicator.endpoint, index, RESPONSE_TIMEOUT)
-                .await
-            {
+            if let Some(read) = look_up(&self.log, &replicator.endpoint, index).await {
                 return Some(read);
             }
         }
         None
+    }
+}
+
+pub(super) enum OperationLookupOutcome {
+    Kept(Box<LoggedOperation>),
+    Expired,
+}
+
+async fn look_up(log: &OperationLog, replicator: &Endpoint, index: u64) -> Option<OperationLookupOutcome> {
+    match log.operation_of(replicator, index, RESPONSE_TIMEOUT).await {
+        Ok(operation) => Some(OperationLookupOutcome::Kept(Box::new(operation))),
+        Err(Error::Refused { reason, .. }) if reason == reason::OUT_OF_RANGE => {
+            Some(OperationLookupOutcome::Expired)
+        }
+        Err(_) => None,
     }
 }
 
@@ -214,6 +234,7 @@ fn listed(operation: &LoggedOperation) -> UiOperation {
         time: attributes::time(operation.time_micros),
         state: String::new(),
         erased: operation.erased,
+        expired: false,
     }
 }
 

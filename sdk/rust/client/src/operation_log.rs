@@ -311,7 +311,17 @@ impl OperationLog {
                 .find(|operation| operation.index == index)
                 .ok_or_else(|| Status::not_found(format!("it did not return operation {index}")))
         };
-        self.shared.call_once(replicator, timeout, request).await
+        // An expired operation is no reason to connect again.
+        let request = async {
+            match Box::pin(request).await {
+                Err(status) if expired_through_of(&status).is_some() => Ok(Err(Error::Refused {
+                    reason: raftlog_proto::reason::OUT_OF_RANGE.to_owned(),
+                    message: describe(&status),
+                })),
+                response => response.map(Ok),
+            }
+        };
+        self.shared.call_once(replicator, timeout, request).await?
     }
 
     fn start(&self, mut selection: Selection, mode: LogReadMode) -> Watch {

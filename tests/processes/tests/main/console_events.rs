@@ -350,15 +350,15 @@ async fn expect_expiry(browser: &mut HeadlessBrowser, server: &DevServer, addres
     let job = NewOperation::new("a-job").subject("jobs/1");
     append(&client, [job, NewOperation::new("an-order").subject("orders/1")]).await;
     wait_until(browser, "the job", "shows('a-job')").await;
-    run(
+    client.delete_consumer("held").await.unwrap();
+    wait_until(
         browser,
-        "[...operations.querySelectorAll('button')].find((it) => it.textContent.includes('a-job')).click()",
+        "the expiry",
+        "shows('an-order') && !shows('a-job') && shows('(expired)')",
     )
     .await;
-    expect_texts(browser, "#content", "a-job").await;
-    client.delete_consumer("held").await.unwrap();
-    let is_gone = "shows('an-order') && !shows('a-job') && shows('expired')";
-    wait_until(browser, "the expiry in the list and the details", is_gone).await;
+    run(browser, "[...operations.querySelectorAll('button')].find((it) => it.textContent.includes('(expired)')).click()").await;
+    expect_texts(browser, "#content", "(expired)").await;
     for (query, expected) in [
         (
             "",
