@@ -692,6 +692,48 @@ tests:
         eval_time: 14m
         exp_samples: [{labels: '{alertname="RaftConnectionsRefused", port="clients"}', value: 1}]
 
+  - name: expiry is announced, blocked or held back
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_expiry_announced{raftcluster="new", prefix="jobs/"}', values: '1x60 0x20'}
+      - {series: 'raftlog_node_expiry_blocked{raftcluster="blocked", pod="a"}', values: '1x30 stale'}
+      - {series: 'raftlog_node_expiry_blocked{raftcluster="blocked", pod="b"}', values: '_x32 1x50'}
+      - {series: 'raftlog_node_expiry_blocked{raftcluster="upgraded"}', values: '1x20 0x60'}
+      - {series: 'raftlog_node_expiry_age_seconds{raftcluster="held", prefix="jobs/"}', values: '3000x80'}
+      - {series: 'raftlog_node_expiry_held_seconds{raftcluster="held", prefix="jobs/"}', values: '0+60x80'}
+      - {series: 'raftlog_node_expiry_age_seconds{raftcluster="slow", prefix="jobs/"}', values: '3000x80'}
+      - {series: 'raftlog_node_expiry_held_seconds{raftcluster="slow", prefix="jobs/"}', values: '3000x80'}
+    promql_expr_test:
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RaftExpiryAnnounced", raftcluster="new"}', value: 1}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="RaftExpiryBlocked", raftcluster="blocked"}', value: 1}
+          - {labels: '{alertname="RaftExpiryHeldBack", raftcluster="held"}', value: 1}
+
+  - name: operations expire before they are handled or archived
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_replicator_expired_unfinished_operations_total{raftcluster="lost"}', values: '0x180 4x90'}
+      - {series: 'raftlog_replicator_expired_unfinished_operations_total{raftcluster="earlier"}', values: '4x270'}
+      - {series: 'raftlog_archive_expired_operations{raftcluster="late", pod="a"}', values: '5x20'}
+      - {series: 'raftlog_archive_expired_operations{raftcluster="late", pod="b"}', values: '_x180 2x90'}
+      - {series: 'raftlog_archive_expired_operations{raftcluster="in-time", pod="a"}', values: '5x20'}
+      - {series: 'raftlog_archive_expired_operations{raftcluster="in-time", pod="b"}', values: '_x180 0x90'}
+      - {series: 'raftlog_archive_expired_operations{raftcluster="first"}', values: '_x180 9x90'}
+      - {series: 'raftlog_archive_expired_operations{raftcluster="whole"}', values: '_x180 0x90'}
+    promql_expr_test:
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 190m
+        exp_samples:
+          - {labels: '{alertname="RaftUnfinishedOperationsExpired", raftcluster="lost"}', value: 1}
+          - {labels: '{alertname="RaftArchiveMissedExpired", raftcluster="late"}', value: 1}
+          - {labels: '{alertname="RaftArchiveMissedExpired", raftcluster="first"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 250m, exp_samples: []}
+
   - name: erasures do not finish
     interval: 1m
     input_series:

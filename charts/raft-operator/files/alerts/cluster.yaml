@@ -608,6 +608,77 @@ groups:
             erasure. Its log reports the error.
           runbook_url: docs/runbooks.md#raftarchiveerasurefailing
 
+      # Only the leader has the series of expiry, and last_over_time bridges its change.
+      - alert: RaftExpiryAnnounced
+        expr: max by (namespace, raftcluster, prefix) (last_over_time(raftlog_node_expiry_announced[3m])) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Cluster {{ $labels.raftcluster }} is about to remove old operations of {{ $labels.prefix }}
+          description: >-
+            Cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has a new or shorter rule for the
+            prefix {{ $labels.prefix }}. Run raftctl expiry status, which says when it acts and how many operations it removes. Withdraw it
+            before then if it is a mistake.
+          runbook_url: docs/runbooks.md#raftexpiryannounced
+
+      - alert: RaftExpiryBlocked
+        expr: max by (namespace, raftcluster) (last_over_time(raftlog_node_expiry_blocked[3m])) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The rules of expiry cannot act in cluster {{ $labels.raftcluster }}
+          description: >-
+            Cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} keeps operations that should expire,
+            so its disks fill. Run raftctl expiry status, which names the cause.
+          runbook_url: docs/runbooks.md#raftexpiryblocked
+
+      - alert: RaftExpiryHeldBack
+        expr: |
+          max by (namespace, raftcluster, prefix) (
+            last_over_time(raftlog_node_expiry_held_seconds[3m]) > last_over_time(raftlog_node_expiry_age_seconds[3m])
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A consumer of cluster {{ $labels.raftcluster }} holds back the expiry of {{ $labels.prefix }}
+          description: >-
+            In cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, operations of
+            {{ $labels.prefix }} have waited for a consumer for more than twice the age of their rule, so the disks fill. Run raftctl expiry
+            status, which names the consumer and its oldest subject.
+          runbook_url: docs/runbooks.md#raftexpiryheldback
+
+      - alert: RaftUnfinishedOperationsExpired
+        expr: max by (namespace, raftcluster) (increase(raftlog_replicator_expired_unfinished_operations_total[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Operations of cluster {{ $labels.raftcluster }} have expired before they were handled
+          description: >-
+            In the last hour, operations of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} have
+            reached the second age of their rule before a consumer had handled them. The log of the leader's replicator names the consumer.
+          runbook_url: docs/runbooks.md#raftunfinishedoperationsexpired
+
+      # A late archiver counts these before its first scrape, which increase() would miss.
+      - alert: RaftArchiveMissedExpired
+        expr: |
+          max by (namespace, raftcluster) (
+            raftlog_archive_expired_operations > 0
+            unless raftlog_archive_expired_operations == last_over_time(raftlog_archive_expired_operations[1d] offset 1h)
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Operations of cluster {{ $labels.raftcluster }} have expired before they were archived
+          description: >-
+            The archive of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} lacks expired
+            operations, so no restore can bring them back. Find out why the archiver was late.
+          runbook_url: docs/runbooks.md#raftarchivemissedexpired
+
       - alert: RaftCertificateExpiring
         expr: |
           min by (namespace, raftcluster) (
