@@ -22,6 +22,7 @@ mod copies;
 mod deletion;
 mod erasure;
 mod executors;
+mod expiry;
 mod failover;
 mod first_steps;
 mod gitops;
@@ -66,6 +67,7 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(state_machines::a_rollout_that_drops_stored_values_waits_for_the_annotation),
     test!(chunks::a_history_larger_than_its_volumes_survives_replacements_recoveries_and_a_restore),
     test!(erasure::a_secret_leaves_all_volumes_and_the_archive_under_load),
+    test!(expiry::five_volumes_of_jobs_pass_beside_orders_while_a_member_is_replaced),
     test!(copies::a_restore_drill_leaves_the_original_alone_and_gets_a_new_id),
     test!(copies::copies_of_the_fourth_release_are_stopped),
     test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),
@@ -125,6 +127,7 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(operators::a_single_operator_leaves_a_crashed_machine),
     test!(rollbacks::fields_that_helm_rollback_prunes_stall_their_cluster),
     test!(rollbacks::the_chart_goes_back_to_two_earlier_releases_and_returns),
+    test!(rollbacks::a_rollback_only_stops_expiry),
     test!(rollbacks::an_older_crd_opens_no_cluster_of_a_running_operator),
     test!(upgrades::the_second_release_is_upgraded_under_load_operator_first),
     test!(upgrades::the_third_release_is_upgraded_under_load_operator_first),

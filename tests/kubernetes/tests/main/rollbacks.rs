@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 
 use crate::rewinds::DeletedClusterArchiveFixture;
 
+/// Version 0.4.0. Its CRD lacks `expire`.
+const PREVIOUS: &str = "30e0d606";
 /// Version 0.3.0.
 const FOURTH: &str = "18241df4";
 /// Version 0.2.0. Its chart lacks `prefixRules`, `erase`, and the CRD of RaftConsumers.
@@ -187,6 +189,39 @@ fn until_deliveries_stop_unnoticed(cluster: &RaftClusterHandle<'_>, team: &Tenan
     });
     cluster.until_ready(1);
     assert!(team.condition("Ready").unwrap().is_true);
+}
+
+pub(crate) fn a_rollback_only_stops_expiry(images: &ImagesUnderTest) {
+    let previous = requirements::release("previous", images.previous.as_ref());
+    let installed = OperatorInstallation::of_commit("unexpire", images, PREVIOUS, &[&previous.values()]);
+    skip_without_crd(&installed);
+    installed.set(&[]);
+    until_operator(&installed, &images.operator);
+    let spec = with(&json!({
+        "replicator": {"retention": {"all": true}, "executor": {"none": {}}},
+        "expire": [{"prefix": "jobs/", "after": "7d"}],
+    }));
+    let cluster = RaftClusterHandle::create(&installed, "events", &spec);
+    cluster.until_ready(1);
+    cluster.until_reason("ExpiryPending", true, "Announced");
+    append(&cluster, "kept");
+
+    rollback(&installed, "1").unwrap();
+    until_operator(&installed, &previous.operator);
+    until_pruned(&cluster, "/expire");
+    // A write makes the pruning permanent.
+    installed.kubectl(&["label", "raft", "events", "written=yes"]);
+    eventually("a pod that keeps everything", || {
+        let pod = installed.object("pod", &cluster.pod(1))?["spec"].to_string();
+        let keeps_all = pod.contains("--retain-all") && !pod.contains("RAFT_EXPIRE");
+        keeps_all.then_some(()).ok_or(pod)
+    });
+    cluster.until_ready(1);
+    cluster.until("Stalled", false);
+    let order = eventually("the order", || {
+        cluster.raftctl(1, &["watch", "--subject=orders/1"])
+    });
+    assert!(order.contains("kept"), "{order}");
 }
 
 /// The old operator has no replica, so that the pods show what the current operator does after the rollback.
