@@ -2667,7 +2667,7 @@ pub struct WatchRequest {
     pub skip_expired: bool,
     #[prost(uint64, optional, tag = "12")]
     pub expired_through: ::core::option::Option<u64>,
-    /// For archivers: send holes in place of expired operations. Not together with a filter.
+    /// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
     #[prost(bool, tag = "13")]
     pub with_holes: bool,
 }
@@ -6766,6 +6766,9 @@ pub struct NodeHello {
     /// Leading to a replicator that executes on the leader only.
     #[prost(uint32, tag = "5")]
     pub protocol_version: u32,
+    /// With a parent: the last operation before the log of the node. If the clusters part inside a hole, the replicator ends that hole here.
+    #[prost(message, optional, tag = "6")]
+    pub log_start: ::core::option::Option<Place>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Parent {

@@ -207,7 +207,7 @@ type WatchRequest struct {
 	// As in ReadRequest.
 	SkipExpired    bool    `protobuf:"varint,11,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
 	ExpiredThrough *uint64 `protobuf:"varint,12,opt,name=expired_through,json=expiredThrough,proto3,oneof" json:"expired_through,omitempty"`
-	// For archivers: send holes in place of expired operations. Not together with a filter.
+	// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
 	WithHoles     bool `protobuf:"varint,13,opt,name=with_holes,json=withHoles,proto3" json:"with_holes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

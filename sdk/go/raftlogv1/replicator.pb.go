@@ -2111,8 +2111,10 @@ type NodeHello struct {
 	// 0: an old version, to which the replicator sends neither Results nor ExecutorStatus. 1: the node supports both. 2: the node also sends
 	// Leading to a replicator that executes on the leader only.
 	ProtocolVersion uint32 `protobuf:"varint,5,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// With a parent: the last operation before the log of the node. If the clusters part inside a hole, the replicator ends that hole here.
+	LogStart      *Place `protobuf:"bytes,6,opt,name=log_start,json=logStart,proto3" json:"log_start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeHello) Reset() {
@@ -2178,6 +2180,13 @@ func (x *NodeHello) GetProtocolVersion() uint32 {
 		return x.ProtocolVersion
 	}
 	return 0
+}
+
+func (x *NodeHello) GetLogStart() *Place {
+	if x != nil {
+		return x.LogStart
+	}
+	return nil
 }
 
 type Parent struct {
@@ -4975,14 +4984,15 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistory\x126\n" +
 	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copied\x122\n" +
 	"\x14reject_old_archivers\x18\x1e \x01(\bH\x00R\x12rejectOldArchiversB\t\n" +
-	"\amessage\"\xb2\x01\n" +
+	"\amessage\"\xe2\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x06R\bmemberId\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12*\n" +
 	"\x06parent\x18\x04 \x01(\v2\x12.raftlog.v1.ParentR\x06parent\x12)\n" +
-	"\x10protocol_version\x18\x05 \x01(\rR\x0fprotocolVersion\"`\n" +
+	"\x10protocol_version\x18\x05 \x01(\rR\x0fprotocolVersion\x12.\n" +
+	"\tlog_start\x18\x06 \x01(\v2\x11.raftlog.v1.PlaceR\blogStart\"`\n" +
 	"\x06Parent\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
@@ -5376,59 +5386,60 @@ var file_raftlog_v1_replicator_proto_depIdxs = []int32{
 	48, // 55: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
 	7,  // 56: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
 	20, // 57: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	26, // 58: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	45, // 59: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	24, // 60: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	87, // 61: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	87, // 62: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	45, // 63: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	26, // 64: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	37, // 65: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
-	88, // 66: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	46, // 67: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	47, // 68: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	49, // 69: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	27, // 70: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	50, // 71: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	43, // 72: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	89, // 73: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	34, // 74: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	36, // 75: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	3,  // 76: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	40, // 77: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	38, // 78: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
-	42, // 79: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
-	44, // 80: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	90, // 81: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	45, // 82: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	45, // 83: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	45, // 84: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	91, // 85: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	51, // 86: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 87: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	18, // 88: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	14, // 89: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	16, // 90: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	92, // 91: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	93, // 92: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	11, // 93: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	8,  // 94: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	9,  // 95: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	1,  // 96: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	41, // 97: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	15, // 98: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	17, // 99: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	94, // 100: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	95, // 101: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	13, // 102: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	5,  // 103: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	10, // 104: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	2,  // 105: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	97, // [97:106] is the sub-list for method output_type
-	88, // [88:97] is the sub-list for method input_type
-	88, // [88:88] is the sub-list for extension type_name
-	88, // [88:88] is the sub-list for extension extendee
-	0,  // [0:88] is the sub-list for field type_name
+	45, // 58: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
+	26, // 59: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	45, // 60: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	24, // 61: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	87, // 62: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	87, // 63: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	45, // 64: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	26, // 65: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	37, // 66: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
+	88, // 67: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	46, // 68: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	47, // 69: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	49, // 70: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	27, // 71: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	50, // 72: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	43, // 73: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	89, // 74: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	34, // 75: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	36, // 76: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	3,  // 77: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	40, // 78: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	38, // 79: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
+	42, // 80: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
+	44, // 81: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	90, // 82: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	45, // 83: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	45, // 84: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	45, // 85: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	91, // 86: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	51, // 87: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	0,  // 88: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	18, // 89: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	14, // 90: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	16, // 91: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	92, // 92: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	93, // 93: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	11, // 94: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	8,  // 95: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	9,  // 96: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	1,  // 97: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	41, // 98: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	15, // 99: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	17, // 100: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	94, // 101: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	95, // 102: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	13, // 103: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	5,  // 104: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	10, // 105: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	2,  // 106: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	98, // [98:107] is the sub-list for method output_type
+	89, // [89:98] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }

@@ -164,7 +164,7 @@ class WatchRequest(_message.Message):
     """As in ReadRequest."""
     expired_through: _builtins.int
     with_holes: _builtins.bool
-    """For archivers: send holes in place of expired operations. Not together with a filter."""
+    """For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.

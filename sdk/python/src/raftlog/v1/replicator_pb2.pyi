@@ -847,6 +847,7 @@ class NodeHello(_message.Message):
     NODE_FIELD_NUMBER: _builtins.int
     PARENT_FIELD_NUMBER: _builtins.int
     PROTOCOL_VERSION_FIELD_NUMBER: _builtins.int
+    LOG_START_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     member_id: _builtins.int
     node: _builtins.int
@@ -858,6 +859,10 @@ class NodeHello(_message.Message):
     def parent(self) -> Global___Parent:
         """Set if the cluster was recovered from another cluster and continues its operations."""
 
+    @_builtins.property
+    def log_start(self) -> Global___Place:
+        """With a parent: the last operation before the log of the node. If the clusters part inside a hole, the replicator ends that hole here."""
+
     def __init__(
         self,
         *,
@@ -866,10 +871,11 @@ class NodeHello(_message.Message):
         node: _builtins.int = ...,
         parent: Global___Parent | None = ...,
         protocol_version: _builtins.int = ...,
+        log_start: Global___Place | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["parent", b"parent"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["log_start", b"log_start", "parent", b"parent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "member_id", b"member_id", "node", b"node", "parent", b"parent", "protocol_version", b"protocol_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "log_start", b"log_start", "member_id", b"member_id", "node", b"node", "parent", b"parent", "protocol_version", b"protocol_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
