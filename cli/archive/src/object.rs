@@ -520,7 +520,7 @@ mod tests {
     #[test]
     fn newer_version_is_not_corruption() {
         let mut object = heads(b"")[0].encode(b"");
-        object[MAGIC.len()] = 6;
+        object[MAGIC.len()] = HOLES_VERSION + 1;
         assert!(matches!(
             ArchiveObjectHeader::decode(&object),
             Err(ObjectDecodeError::Corrupt(_))
@@ -529,7 +529,7 @@ mod tests {
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
         assert_eq!(
             ArchiveObjectHeader::decode(&object),
-            Err(ObjectDecodeError::Version(6))
+            Err(ObjectDecodeError::Version(HOLES_VERSION + 1))
         );
     }
 }

@@ -11,6 +11,7 @@ use raftlog_archive::object::{ArchiveObjectHeader, ArchiveObjectKind, ArchivePos
 use raftlog_archive::segment::{self, ArchivedOperation};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_raft::ids::OperationIndex;
 
 /// The cluster of names and objects.
 pub const CLUSTER: u64 = 9;
@@ -71,14 +72,21 @@ fn round_trip(head: &ArchiveObjectHeader, body: Bytes) -> Option<()> {
             ArchiveObjectHeader::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
         assert_eq!(again.ok().as_ref(), Some(&operations));
     };
-    // Only a compressed segment can store tombstones.
-    if !operations.iter().any(|operation| operation.is_erased) {
+    // Only a compressed segment can store tombstones and holes.
+    if !operations
+        .iter()
+        .any(|operation| operation.is_erased || operation.is_hole())
+    {
         assert_same(segment::encode(head.cluster, head.before, &operations)?);
     }
-    assert_same(segment::encode_compressed(
+    let cutoffs = [("jobs/", OperationIndex(head.after.index))]
+        .into_iter()
+        .collect();
+    assert_same(segment::encode_with_cutoffs(
         head.cluster,
         head.before,
         &operations,
+        &cutoffs,
     )?);
     Some(())
 }

@@ -4,7 +4,7 @@ use raftlog_raft::feature::FeatureLevel;
 
 use super::target::{MICROS_PER_MILLISECOND, RestoreTarget};
 use crate::{
-    consumers::StoredConsumers,
+    consumers::{StoredConsumers, table},
     error::ArchiveError,
     level::{FeatureLevelRecord, IMPLIED_MAX, highest},
 };
@@ -31,6 +31,12 @@ pub(super) fn at(
 
 /// The level above [`IMPLIED_MAX`] that the settings of these consumers need. Below it, their workers could not declare them.
 pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
+    if table(consumers)
+        .to_changes()
+        .any(|change| change.uses_gated_feature())
+    {
+        return Some(FeatureLevel::EXPIRY);
+    }
     consumers
         .values()
         .any(|consumer| consumer.settings.gated_feature().is_some())

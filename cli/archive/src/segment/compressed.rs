@@ -113,15 +113,7 @@ pub(super) fn expand(head: &ArchiveObjectHeader, body: Bytes) -> Result<ArchiveS
             if operation.attributes.is_some() != (head.format == ArchiveObjectFormat::Attributes) {
                 return Err(corrupt("an operation has another format than its head"));
             }
-            operations.push(ArchivedOperation {
-                position: operation.position().into(),
-                term: operation.term.0,
-                received,
-                data: operation.data,
-                attributes: operation.attributes,
-                is_erased: operation.is_erased,
-                expired_operations: operation.expired_operations,
-            });
+            operations.push(ArchivedOperation::from_stored(operation, received));
         }
     }
     if head.has_holes {

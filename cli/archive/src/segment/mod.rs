@@ -106,6 +106,19 @@ impl ArchivedOperation {
         })
     }
 
+    /// An operation of a chunk, which was received at that time.
+    pub(crate) fn from_stored(operation: raftlog_replicate_log::LogOperation, received: i64) -> Self {
+        Self {
+            position: operation.position().into(),
+            term: operation.term.0,
+            received,
+            data: operation.data,
+            attributes: operation.attributes,
+            is_erased: operation.is_erased,
+            expired_operations: operation.expired_operations,
+        }
+    }
+
     /// Its subject, which may be empty.
     pub(crate) fn subject(&self) -> &str {
         self.attributes.as_ref().map_or("", |own| own.envelope.subject())

@@ -31,14 +31,14 @@ async fn archived(executor: &'static str) -> (Arc<InMemoryObjectStore>, ArchiveS
     (objects, store)
 }
 
-fn empty_disk() -> (tempfile::TempDir, FileSystemDiskBackend) {
+pub(super) fn empty_disk() -> (tempfile::TempDir, FileSystemDiskBackend) {
     let directory = tempfile::tempdir().unwrap();
     let disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     (directory, disk)
 }
 
 /// The operations in the log of a node, and its final state.
-fn read_node(
+pub(super) fn read_node(
     disk: &mut FileSystemDiskBackend,
 ) -> (Vec<raftlog_replicate_log::LogOperation>, ReplicatedState) {
     let owner = DataDirectoryIdentity::load(disk).unwrap().unwrap().member.get();

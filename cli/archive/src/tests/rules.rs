@@ -52,7 +52,11 @@ fn erase(cluster: &mut MockArchiveSource, erasure: &ErasureSelection) {
     cluster.log.push(next);
 }
 
-async fn archive_on(day: i64, cluster: &MockArchiveSource, store: &ArchiveStore) -> Result<(), ArchiveError> {
+pub(super) async fn archive_on(
+    day: i64,
+    cluster: &MockArchiveSource,
+    store: &ArchiveStore,
+) -> Result<(), ArchiveError> {
     let archiver = ClusterArchiver {
         source: cluster,
         store,
@@ -63,7 +67,7 @@ async fn archive_on(day: i64, cluster: &MockArchiveSource, store: &ArchiveStore)
 }
 
 /// The operations that are tombstones in the objects themselves.
-async fn stored_tombstones(store: &ArchiveStore) -> Vec<u64> {
+pub(super) async fn stored_tombstones(store: &ArchiveStore) -> Vec<u64> {
     let mut tombstones = Vec::new();
     for listed in store.contents(CLUSTER).await.unwrap().log {
         let (_, operations) = store.read_segment(CLUSTER, listed).await.unwrap();

@@ -4,6 +4,7 @@ mod buckets;
 mod clock;
 mod clouds;
 mod credentials;
+mod expiry;
 mod profiles;
 mod restores;
 mod servers;
