@@ -31,3 +31,5 @@ pub const PULLS_MAX: u32 = 4_096;
 pub const BEFORE_START: &str = "raftlog-before-start";
 /// Metadata of `ReplicateLog`, present if the node lacks `--allow-erasure`. Watches then need no leader, unless the log has an erasure.
 pub const REJECTS_ERASURE: &str = "raftlog-refuses-erasure";
+/// Metadata of the response to `ReplicateLog`, once for each flag of the replicator that is set and needs feature level 6.
+pub const GATED_FLAG: &str = "raftlog-gated-flag";

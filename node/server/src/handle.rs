@@ -125,6 +125,7 @@ pub(crate) struct NodeCoreHandle {
     leader_commit: SharedCommitIndex,
     volume: VolumeMonitor,
     timings: NodeLatencyStats,
+    gated_replicator_flags: watch::Sender<Vec<String>>,
 }
 
 impl NodeCoreHandle {
@@ -139,11 +140,17 @@ impl NodeCoreHandle {
             leader_commit: SharedCommitIndex::default(),
             volume,
             timings: NodeLatencyStats::default(),
+            gated_replicator_flags: watch::Sender::default(),
         }
     }
 
     pub(crate) fn timings(&self) -> &NodeLatencyStats {
         &self.timings
+    }
+
+    /// The flags of the replicator that need feature level 6, as of its last connection.
+    pub(crate) fn gated_replicator_flags(&self) -> &watch::Sender<Vec<String>> {
+        &self.gated_replicator_flags
     }
 
     pub(crate) fn leader_commit(&self) -> &SharedCommitIndex {

@@ -1,6 +1,6 @@
 //! The feature level, the history that members keep, and their clocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
@@ -12,9 +12,17 @@ use crate::{
 
 /// Clocks that are further from the median are reported, as by the alert `RaftClocksDiffer`.
 const CLOCK_OFFSET_MAX_MICROS: u64 = 1_000_000;
+/// The level for which `NodeStatus.feature_gate` waits.
+const GATED_LEVEL: u32 = 6;
 
 pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
-    let findings = [old_replicators(health), retention(health), clocks(health)];
+    let findings = [
+        old_replicators(health),
+        old_archiver(health),
+        waiting_flags(health),
+        retention(health),
+        clocks(health),
+    ];
     findings.into_iter().flatten().collect()
 }
 
@@ -84,6 +92,46 @@ fn old_replicators(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         nodes,
         consequence: "It gets no operations, so it executes and serves nothing new; its node still votes and stores entries".to_owned(),
         next: "upgrade `raft-replicator` to the version of its node".to_owned(),
+    })
+}
+
+fn old_archiver(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let gate = health.leader_status()?.feature_gate.as_ref()?;
+    (!gate.old_archiver.is_empty()).then(|| HealthFinding {
+        problem: HealthFindingKind::OldArchiver,
+        impact: HealthFindingImpact::Notice,
+        nodes: Vec::new(),
+        cause: format!("The features of level 6 wait, because {}", gate.old_archiver),
+        consequence:
+            "Nothing expires, and consumers can use neither limits, postponing nor the pool of open queues"
+                .to_owned(),
+        next: "run `raftctl archive --to URL` of this version instead of the old archiver".to_owned(),
+    })
+}
+
+/// Flags that wait for the raise of the level.
+fn waiting_flags(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let leader = health.leader_status()?;
+    let waiting = health.members.iter().flat_map(|view| {
+        let flags = view.feature_gate.iter().flat_map(|gate| &gate.waiting_flags);
+        flags.map(|flag| (view.node, flag.clone()))
+    });
+    let (nodes, flags): (BTreeSet<u32>, BTreeSet<String>) = waiting.unzip();
+    let nodes = Vec::from_iter(nodes);
+    let flags = Vec::from_iter(flags);
+    (!flags.is_empty() && leader.feature_level < GATED_LEVEL).then(|| HealthFinding {
+        problem: HealthFindingKind::FlagWaits,
+        impact: HealthFindingImpact::Notice,
+        cause: format!(
+            "{} on {} {} feature level {GATED_LEVEL}, and the cluster has level {}",
+            words::list(&flags),
+            words::nodes(&nodes),
+            words::pluralize(flags.len(), "needs", "need"),
+            leader.feature_level
+        ),
+        nodes,
+        consequence: "Such a flag has no effect until the level is raised".to_owned(),
+        next: "see `raftctl feature-level`, upgrade the archiver, and finalize the upgrade with `raftctl feature-level raise`".to_owned(),
     })
 }
 
@@ -209,6 +257,29 @@ mod tests {
             cause.ends_with("but not on node 2 and on the replicator of node 4"),
             "{cause}"
         );
+    }
+
+    #[test]
+    fn flags_wait_for_the_level_and_then_for_an_old_archiver() {
+        for (level, old_archiver, expected) in [
+            (5, "", (HealthFindingKind::FlagWaits, vec![2])),
+            (
+                6,
+                "an archiver has called",
+                (HealthFindingKind::OldArchiver, vec![]),
+            ),
+        ] {
+            let nodes = cluster(|view| {
+                view.feature_level = level;
+                replicator(view).feature_level_max = level;
+                let flag = (view.node == 2).then(|| "--open-queues-max".to_owned());
+                view.feature_gate = Some(raftlog_proto::v1::FeatureGateStatus {
+                    old_archiver: old_archiver.to_owned(),
+                    waiting_flags: flag.into_iter().collect(),
+                });
+            });
+            assert_eq!(found(&nodes), [expected]);
+        }
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub enum HealthFindingKind {
     ExecutorAway,
     Skipped,
     OldReplicator,
+    OldArchiver,
+    FlagWaits,
     RetentionDiffers,
     ChunkDamaged,
     HistoryCopying,

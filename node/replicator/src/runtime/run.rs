@@ -167,6 +167,7 @@ pub(super) async fn run(
 
     let mut servers = JoinSet::new();
     let shared = ReplicatorGrpcState {
+        gated_flag: (config.open_queues_max > Some(0)).then_some("--open-queues-max"),
         data_dir: config.data_dir.clone(),
         handle: handle.clone(),
         reader,

@@ -13,7 +13,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::Submission;
-use crate::table::ReplicatedKvTableDelta;
+use crate::table::KvTableGroupChange;
 
 /// A daily archiver keeps the gate closed, even if it misses a run.
 pub const OLD_ARCHIVER_HOLD: Duration = Duration::from_hours(48);
@@ -158,13 +158,11 @@ impl Submission {
     }
 }
 
-impl ReplicatedKvTableDelta {
-    /// Whether these changes store something that an old archiver does not know. Rows of the pool have a key of their own.
+impl KvTableGroupChange {
+    /// Whether it stores a key that an old archiver does not know. Rows of the pool have such a key too.
     pub fn uses_gated_feature(&self) -> bool {
-        self.0.iter().any(|change| {
-            let stored = change.values.iter().filter(|(_, value)| value.is_some());
-            let mut kinds = stored.filter_map(|(key, _)| key.first());
-            kinds.any(|kind| !UNGATED_KEYS.contains(kind))
-        })
+        let stored = self.values.iter().filter(|(_, value)| value.is_some());
+        let mut kinds = stored.filter_map(|(key, _)| key.first());
+        kinds.any(|kind| !UNGATED_KEYS.contains(kind))
     }
 }

@@ -13,7 +13,7 @@ use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
-use raftlog_replicate_log::relayed::REJECTS_ERASURE;
+use raftlog_replicate_log::relayed::{GATED_FLAG, REJECTS_ERASURE};
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, FromReplicator, NodeHandshake, OperationResult, PROTOCOL_VERSION, unpack_feed,
 };
@@ -175,6 +175,11 @@ impl ReplicatorConnectionTask {
             Ok(Err(status)) => return ReplicatorDisconnectReason::Broken(status.message().to_owned()),
             Err(_) => return ReplicatorDisconnectReason::Broken(format!("no stream within {TIMEOUT:?}")),
         };
+        let flags = responses.metadata().get_all(GATED_FLAG).into_iter();
+        let flags = flags
+            .filter_map(|flag| Some(flag.to_str().ok()?.to_owned()))
+            .collect();
+        self.core.gated_replicator_flags().send_replace(flags);
         self.metrics.replicator_connects.inc();
         self.connected.send_replace(Some(client));
         self.upstream.open(requires_tls);

@@ -1,6 +1,7 @@
 //! The status of a node, for clients and peers.
 
 use raftlog_access::AccessGuard;
+use raftlog_application::feature_gate::FeatureGateBlocker;
 use raftlog_process::clock;
 use raftlog_proto::v1;
 use raftlog_raft::feature::FeatureLevelBlocker;
@@ -125,7 +126,26 @@ pub(crate) fn status_to_wire(
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
         history: history_to_wire(status),
+        feature_gate: gate_to_wire(status, core, config),
     }
+}
+
+/// `None` while the features of level 6 may be used.
+fn gate_to_wire(
+    status: &NodeCoreStatus,
+    core: &NodeCoreHandle,
+    config: &NodeServerConfig,
+) -> Option<v1::FeatureGateStatus> {
+    let old_archiver = match status.feature_gate_blocker.as_ref()? {
+        FeatureGateBlocker::Level => String::new(),
+        archiver @ FeatureGateBlocker::OldArchiver { .. } => archiver.to_string(),
+    };
+    let own = (!config.expiry.rules.is_empty()).then(|| "--expire".to_owned());
+    let of_replicator = core.gated_replicator_flags().borrow().clone();
+    Some(v1::FeatureGateStatus {
+        old_archiver,
+        waiting_flags: own.into_iter().chain(of_replicator).collect(),
+    })
 }
 
 /// The member's history; `None` if it drops old operations.

@@ -42,6 +42,14 @@ fn degraded_text(problem: HealthFindingKind) -> Option<DegradedConditionText> {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
+        HealthFindingKind::OldArchiver => DegradedConditionText {
+            reason: "OldArchiver",
+            message: "an archiver of version 0.4.0 or earlier has called within 48 hours, so the features of level 6 wait: upgrade it",
+        },
+        HealthFindingKind::FlagWaits => DegradedConditionText {
+            reason: "FlagWaits",
+            message: "a setting has no effect below feature level 6: see condition FeatureLevelPending",
+        },
         HealthFindingKind::DiskStalled | HealthFindingKind::NoLeaderDisksStalled => DegradedConditionText {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",

@@ -27,7 +27,7 @@ use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
 use raftlog_replicate_log::history_requests::{
     AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
 };
-use raftlog_replicate_log::relayed::{BEFORE_START, REJECTS_ERASURE, UNCHECKED};
+use raftlog_replicate_log::relayed::{BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED};
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator,
     NodeHandshake, ReplicatorProgress, ToReplicator,
@@ -37,6 +37,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::runtime::grpc::archivers::ArchiverRegistry;
@@ -175,6 +176,11 @@ impl Replicator for ReplicatorService {
                 .merge(chunks),
         ));
         response.metadata_mut().insert(ACCEPTS_PACKED_FEED, 1.into());
+        if let Some(flag) = self.shared.gated_flag {
+            response
+                .metadata_mut()
+                .append(GATED_FLAG, AsciiMetadataValue::from_static(flag));
+        }
         Ok(response)
     }
 

@@ -24,4 +24,6 @@ pub(in crate::runtime) struct ReplicatorGrpcState {
     pub(in crate::runtime) connections: ConnectionLimiter,
     pub(in crate::runtime) guard: AccessGuard,
     pub(in crate::runtime) data_dir: PathBuf,
+    /// A flag that is set, and needs feature level 6.
+    pub(in crate::runtime) gated_flag: Option<&'static str>,
 }

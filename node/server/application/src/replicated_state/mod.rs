@@ -451,7 +451,7 @@ impl ReplicatedState {
         if let Payload::ArchiverCall(call) = payload {
             self.feature_gate = FeatureGateState::Called(*call);
         } else if payload.submission().is_some_and(Submission::uses_gated_feature)
-            || matches!(payload, Payload::ConsumerCheckpoint(changes) if changes.uses_gated_feature())
+            || matches!(payload, Payload::ConsumerCheckpoint(changes) if changes.0.iter().any(table::KvTableGroupChange::uses_gated_feature))
         {
             self.feature_gate = FeatureGateState::Used;
         }

@@ -7,6 +7,7 @@ mod clocks;
 mod cluster;
 mod consensus;
 mod execution_mark;
+mod feature_gate;
 mod feature_level;
 mod proposals;
 mod sessions;

@@ -113,6 +113,11 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
             follower.feature_level_max = 1;
             follower.clock_offset_micros = Some(HOUR_MICROS);
         };
+        OldArchiver => "Degraded=false OldArchiver", |it| it.node(1).feature_gate.get_or_insert_default().old_archiver = "it called".into();
+        FlagWaits => "Degraded=false FlagWaits", |it| {
+            it.node(1).feature_level = 5;
+            it.node(1).feature_gate.get_or_insert_default().waiting_flags.push("--open-queues-max".into());
+        };
         ParkingUnavailable => "Degraded=false ParkingUnavailable", |it| it.parking().unavailable = "the disk is full".into();
         Skipped => "Degraded=false OperationsSkipped", |it| it.executor().skipped_operations = 1;
 
