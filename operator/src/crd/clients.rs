@@ -122,6 +122,9 @@ impl BootstrapSpec {
 #[x_kube(validation = Rule::new("!has(self.ignoreErasures) || self.ignoreErasures.size() == 0 || (has(self.url) && self.url != '')").message(
     "bootstrap.archive.ignoreErasures needs the url of the archive that is restored: add it"
 ))]
+#[x_kube(validation = Rule::new("!has(self.ignoreExpiry) || !self.ignoreExpiry || (has(self.url) && self.url != '')").message(
+    "bootstrap.archive.ignoreExpiry needs the url of the archive that is restored: add it"
+))]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapArchiveSpec {
     /// The bucket and the key prefix of the archive, such as `s3://backups/raftlog`; empty for no archive.
@@ -168,6 +171,11 @@ pub struct BootstrapArchiveSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000), inner(range(min = 1)))]
     pub ignore_erasures: Vec<i64>,
+    /// The restore brings back expired operations, so the volumes need room for them. Correct `expire` too, or they expire again. Nodes
+    /// before version 0.5.0 refuse it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub ignore_expiry: Option<bool>,
 }
 
 /// The operations to erase.

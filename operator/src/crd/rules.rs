@@ -381,6 +381,7 @@ fn invalid_settings_of_erasure_are_refused_with_advice() {
         ),
         ("archive: {url: 's3://backups', eraseAfter: 1w}", "such as 7d"),
         ("bootstrap: {archive: {ignoreErasures: [7]}}", "needs the url"),
+        ("bootstrap: {archive: {ignoreExpiry: true}}", "needs the url"),
     ] {
         let rejection = rejection_of_spec(&validator, spec);
         assert!(rejection.contains(part), "{spec}: {rejection}");

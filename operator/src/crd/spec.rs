@@ -285,9 +285,9 @@ const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(
                              (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && \
                              quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)";
 
-/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be abandoned. And `erase` and
-/// `ignoreErasures` can come back after an older CRD has pruned them, and be corrected if they are not those that were applied: condition
-/// Restored compares them with the report of the restore.
+/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be abandoned. And `erase`,
+/// `ignoreErasures` and `ignoreExpiry` can come back after an older CRD has pruned them, and be corrected if they are not those that were
+/// applied: condition Restored compares them with the report of the restore.
 fn bootstrap_update_rule() -> String {
     const NEW: &str = "self.spec.bootstrap.archive";
     const OLD: &str = "oldSelf.spec.bootstrap.archive";
@@ -319,11 +319,12 @@ fn bootstrap_update_rule() -> String {
     };
     let erase = may_return("erase", "NotErased");
     let ignored = may_return("ignoreErasures", "ErasuresNotIgnored");
+    let expiry = may_return("ignoreExpiry", "ExpiryNotIgnored");
     let skipped = has_reason("RestoreSkipped");
     format!(
         "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || \
          (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap || \
-         (has({NEW}) && has({OLD}) && {erase} && {ignored} && {others_stay}) : {skipped})"
+         (has({NEW}) && has({OLD}) && {erase} && {ignored} && {expiry} && {others_stay}) : {skipped})"
     )
 }
 

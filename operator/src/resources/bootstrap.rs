@@ -56,6 +56,13 @@ pub fn ignored_erasures(cluster: &RaftCluster) -> Option<String> {
     (!indexes.is_empty()).then(|| digest(&json!(indexes)))
 }
 
+/// A digest by which the report of the restore shows that it has ignored expiry, if it has to.
+pub fn ignored_expiry(cluster: &RaftCluster) -> Option<String> {
+    origin(cluster)?
+        .ignore_expiry?
+        .then(|| digest(&json!("ignoreExpiry")))
+}
+
 /// The ServiceAccount of the cluster's pods.
 pub(super) fn account(cluster: &RaftCluster, stage: RestoreContainerStage) -> String {
     match origin(cluster) {
@@ -124,7 +131,12 @@ fn environment(
     }
     // With this value, a later pod tells the data of this restore from older data, and from the data of a restore that erased something
     // else.
-    let parts = [cluster.uid(), ignored_erasures(cluster), erasure(cluster)];
+    let parts = [
+        cluster.uid(),
+        ignored_expiry(cluster),
+        ignored_erasures(cluster),
+        erasure(cluster),
+    ];
     let owner: String = parts.into_iter().flatten().collect();
     environment.set("RAFTCTL_RESTORE_FOR", &owner);
     environment.variables = extras::with_variables(
@@ -180,6 +192,7 @@ pub(super) fn container(
     }
     let ignored = archive.ignore_erasures.iter();
     arguments.extend(ignored.map(|index| format!("--ignore-erasure={index}")));
+    arguments.extend(ignored_expiry(cluster).map(|_| "--ignore-expiry".to_owned()));
     arguments.extend(["--yes", "--first-start"].map(str::to_owned));
     let environment = environment(cluster, archive, stage);
     let mut mounts = mounts.to_vec();
@@ -248,6 +261,14 @@ mod tests {
             "{flags}"
         );
         assert_ne!(undoing["env"][1], container["env"][1]);
+
+        for ignores in [true, false] {
+            let restore = restored(&format!(
+                "bootstrap: {{archive: {{url: 's3://backups', ignoreExpiry: {ignores}}}}}"
+            ));
+            assert_eq!(arguments(&restore).contains(" --ignore-expiry "), ignores);
+            assert_eq!(restore["env"][1] != container["env"][1], ignores);
+        }
     }
 
     #[test]

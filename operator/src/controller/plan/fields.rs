@@ -31,8 +31,9 @@ const RETENTION: &str = "replicator.retention";
 const EXECUTOR_NONE: &str = "replicator.executor.none";
 const ERASE: &str = "bootstrap.archive.erase";
 const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
+const IGNORE_EXPIRY: &str = "bootstrap.archive.ignoreExpiry";
 /// The fields that count only until the restore is over, and have no effect afterwards.
-const RESTORE_FIELDS: [&str; 2] = [ERASE, IGNORE_ERASURES];
+const RESTORE_FIELDS: [&str; 3] = [ERASE, IGNORE_ERASURES, IGNORE_EXPIRY];
 /// The field that is never recorded, so that its loss only stops expiry. Released operators halt at every recorded field that they miss,
 /// which would leave pods deleting operations by rules that nobody can see or change.
 const EXPIRE: &str = "expire";
@@ -231,8 +232,9 @@ fn was_applied(field: &str, cluster: &RaftCluster) -> bool {
     let applied = cluster.annotations().get(LAST_APPLIED);
     let applied = applied.and_then(|text| serde_json::from_str::<Value>(text).ok());
     // A spec leaves out a list that is empty.
-    let has_effect =
-        |given: &Value| given.is_object() || given.as_array().is_some_and(|list| !list.is_empty());
+    let has_effect = |given: &Value| {
+        *given == true || given.is_object() || given.as_array().is_some_and(|list| !list.is_empty())
+    };
     applied.is_some_and(|object| value(field, &object["spec"]).is_some_and(has_effect))
 }
 

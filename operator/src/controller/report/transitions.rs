@@ -11,7 +11,9 @@ use super::condition::{
 use super::conditions::degraded::NODE_MISSING;
 use super::conditions::parked::PARKING_FULL;
 use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
-use super::conditions::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
+use super::conditions::restore::{
+    ERASURES_NOT_IGNORED, EXPIRY_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED,
+};
 use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
 use crate::controller::observe::stored::CustomResourceRejection;
@@ -160,7 +162,9 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
     if kind == RESTORED {
         return match reason {
             RESTORED if is_new => Some((EventType::Normal, reason.to_owned())),
-            RESTORE_SKIPPED | RESTORE_FAILED | NOT_ERASED | ERASURES_NOT_IGNORED if is_new => {
+            RESTORE_SKIPPED | RESTORE_FAILED | NOT_ERASED | ERASURES_NOT_IGNORED | EXPIRY_NOT_IGNORED
+                if is_new =>
+            {
                 Some((EventType::Warning, reason.to_owned()))
             }
             _ => None,

@@ -319,10 +319,14 @@ fn nothing_is_restored_if_erase_was_pruned() {
 }
 
 #[test]
-fn nothing_is_restored_if_ignore_erasures_was_pruned() {
+fn nothing_is_restored_if_a_field_that_brings_data_back_was_pruned() {
     const PRUNED: &str = "bootstrap: {archive: {url: 's3://backups'}}";
-    for (indexes, expected) in [(json!([7]), "bootstrap.archive.ignoreErasures"), (json!([]), "")] {
-        let applied = json!({"spec": {"bootstrap": {"archive": {"ignoreErasures": indexes}}}});
+    for (archive, expected) in [
+        (json!({"ignoreErasures": [7]}), "bootstrap.archive.ignoreErasures"),
+        (json!({"ignoreExpiry": true}), "bootstrap.archive.ignoreExpiry"),
+        (json!({"ignoreErasures": [], "ignoreExpiry": false}), ""),
+    ] {
+        let applied = json!({"spec": {"bootstrap": {"archive": archive}}});
         let name = "kubectl.kubernetes.io/last-applied-configuration".to_owned();
         let mut world = RaftClusterFixture::new(PRUNED);
         world.cluster.metadata.annotations = Some([(name, applied.to_string())].into());

@@ -2,7 +2,7 @@
 //! out problems that are usually transient, such as a pod that waits for a new Kubernetes node.
 
 use super::degraded::START_SECONDS;
-use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
+use super::restore::{ERASURES_NOT_IGNORED, EXPIRY_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{ClusterStatusContext, word};
 use crate::controller::apply::error::PERMANENT_REASONS;
 use crate::controller::observe::missing_pods::PodCreationError;
@@ -45,6 +45,7 @@ impl ClusterStatusContext<'_> {
             .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.not_restored(NOT_ERASED))
             .or_else(|| self.not_restored(ERASURES_NOT_IGNORED))
+            .or_else(|| self.not_restored(EXPIRY_NOT_IGNORED))
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.failing_container())
             .map_or_else(

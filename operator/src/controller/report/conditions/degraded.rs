@@ -1,6 +1,6 @@
 //! Condition Degraded: the most urgent problem. It covers the other conditions, so that users need a single alert.
 
-use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
+use super::restore::{ERASURES_NOT_IGNORED, EXPIRY_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{ClusterStatusContext, degraded_by, word};
 use crate::controller::observe::missing_pods::PodCreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
@@ -39,6 +39,7 @@ impl ClusterStatusContext<'_> {
             .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.not_restored(NOT_ERASED))
             .or_else(|| self.not_restored(ERASURES_NOT_IGNORED))
+            .or_else(|| self.not_restored(EXPIRY_NOT_IGNORED))
             .or_else(|| self.overdue_pod())
             .or_else(|| self.lost_volume())
             .or_else(|| self.failing_pod())

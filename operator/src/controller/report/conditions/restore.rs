@@ -12,8 +12,10 @@ use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 pub const RESTORE_SKIPPED: &str = "RestoreSkipped";
 /// Reason: the restore has not erased what the spec asks for. A rule of the CRD depends on this word.
 pub const NOT_ERASED: &str = "NotErased";
-/// Reason: the restore has not undone the erasures that the spec names. A rule of the CRD depends on this word.
+/// Reason: the restore has not undone the erasures and the expiry that the spec names. A rule of the CRD depends on this word.
 pub const ERASURES_NOT_IGNORED: &str = "ErasuresNotIgnored";
+/// Reason: the restore has applied expiry, although the spec now says to ignore it.
+pub const EXPIRY_NOT_IGNORED: &str = "ExpiryNotIgnored";
 /// Reason: the latest attempt failed.
 pub const RESTORE_FAILED: &str = "RestoreFailed";
 
@@ -91,25 +93,20 @@ impl ClusterStatusContext<'_> {
     }
 
     /// The condition, unless the restore has undone the erasures that the spec names.
-    fn erasures_not_ignored(
-        &self,
-        url: &str,
-        restored: &BootstrapRestoreReport,
-    ) -> Option<StatusConditionValue> {
-        let digest = bootstrap::ignored_erasures(self.desired.cluster)?;
-        if restored.owner.contains(&digest) {
+    fn not_undone(&self, url: &str, restored: &BootstrapRestoreReport) -> Option<StatusConditionValue> {
+        let is_missing = |digest: String| !restored.owner.contains(&digest);
+        let (field, reason) = if bootstrap::ignored_erasures(self.desired.cluster).is_some_and(is_missing) {
+            ("ignoreErasures", ERASURES_NOT_IGNORED)
+        } else if bootstrap::ignored_expiry(self.desired.cluster).is_some_and(is_missing) {
+            ("ignoreExpiry", EXPIRY_NOT_IGNORED)
+        } else {
             return None;
-        }
+        };
         let message = format!(
-            "the cluster began with {url}, but without the present spec.bootstrap.archive.ignoreErasures, so it may lack the data. {}",
+            "the cluster began with {url}, but without the present spec.bootstrap.archive.{field}, so it may lack the data. {}",
             self.how_to_restore_again(url)
         );
-        Some(StatusConditionValue::new(
-            RESTORED,
-            false,
-            ERASURES_NOT_IGNORED,
-            message,
-        ))
+        Some(StatusConditionValue::new(RESTORED, false, reason, message))
     }
 
     fn done(&self, url: &str, recorded: &BootstrapRestoreReport) -> StatusConditionValue {
@@ -122,7 +119,7 @@ impl ClusterStatusContext<'_> {
         if let Some(unconfirmed) = self.unconfirmed_erasure(url, restored) {
             return unconfirmed;
         }
-        if let Some(not_ignored) = self.erasures_not_ignored(url, restored) {
+        if let Some(not_ignored) = self.not_undone(url, restored) {
             return not_ignored;
         }
         let end = restored.index.map(|index| format!(" up to operation {index}"));
@@ -168,7 +165,9 @@ impl ClusterStatusContext<'_> {
             RestoreContainerOutcome::Restored(_) | RestoreContainerOutcome::Skipped => return None,
         };
         let name = &pod.name;
-        let image = if bootstrap::ignored_erasures(self.desired.cluster).is_some() {
+        let image = if bootstrap::ignored_expiry(self.desired.cluster).is_some() {
+            ". ignoreExpiry needs a spec.image.node of version 0.5.0 or later"
+        } else if bootstrap::ignored_erasures(self.desired.cluster).is_some() {
             ". ignoreErasures needs a spec.image.node of version 0.4.0 or later"
         } else if bootstrap::erasure(self.desired.cluster).is_some() {
             ". erase needs a spec.image.node of version 0.3.0 or later"

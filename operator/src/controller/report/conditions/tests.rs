@@ -1674,3 +1674,15 @@ fn an_erasure_counts_as_undone_only_if_the_restore_was_told_to_ignore_it() {
         assert_eq!(state.reason, reason);
     }
 }
+
+#[test]
+fn expiry_counts_as_undone_only_if_the_restore_was_told_to_ignore_it() {
+    const SPEC: &str = "bootstrap: {archive: {url: 's3://backups', ignoreExpiry: true}}";
+    let cluster = crate::resources::tests::cluster(SPEC);
+    let digest = crate::resources::bootstrap::ignored_expiry(&cluster).unwrap();
+    let owner = format!("uid{digest}");
+    for (owner, reason) in [(&*owner, "Restored"), ("uid", "ExpiryNotIgnored")] {
+        let state = restored(SPEC, serde_json::json!({"index": 9, "for": owner}));
+        assert_eq!(state.reason, reason);
+    }
+}
