@@ -2,7 +2,7 @@
 //!
 //! Scheduled matches are kept apart, and count as not scanned until they are due.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use raftlog_proto::v1::LoggedOperation;
@@ -17,8 +17,8 @@ use crate::settings::ValidatedConsumerSettings;
 #[derive(Debug, Default)]
 pub(crate) struct ReadAheadBuffer {
     operations: VecDeque<CachedOperation>,
-    /// The number of `operations` of each queue.
-    by_queue: BTreeMap<Arc<str>, usize>,
+    /// The number of `operations` of each queue. Nothing iterates over it, so its order has no effect.
+    by_queue: HashMap<Arc<str>, usize>,
     /// The weight of `operations`.
     bytes: usize,
     /// `operations` has all matches from the position up to this index.
