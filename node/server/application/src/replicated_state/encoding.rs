@@ -8,7 +8,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_time::UnixMicros;
 
 use super::{RecoverySourceCluster, ReplicatedState};
-use crate::codec::{LogDecodeError, get_u8, get_u32, get_u64};
+use crate::codec::{LogDecodeError, get_flag, get_u8, get_u32, get_u64};
 use crate::entry::OPERATIONS_MAX;
 use crate::entry::encoding::{
     decode_configuration, decode_joint_configuration, encode_configuration, encode_old_voters,
@@ -82,7 +82,7 @@ impl ReplicatedState {
     ///
     /// Level 4 adds `table_revision u64` after the parked set, where version 0.2.0 expects a number too. If there are groups or
     /// outputs, the first byte is the level plus 100, `number of groups u8, outputs u64` follow the revision, and the groups come before
-    /// the keys. Level 6 then adds `feature_gate u64`, and 2 to the joint flag, unless the gate is unused.
+    /// the keys. Level 6 then adds `feature_gate u64`, where an archiver of version 0.4.0 expects a number too.
     /// The rehearsed level adds `rehearsed u64` before the limit of sessions.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_piece(&mut ReplicatedStateEncodeProgress::default(), usize::MAX, out);
@@ -104,8 +104,7 @@ impl ReplicatedState {
         out.put_u64_le(self.running_hash);
         out.put_u64_le(self.executed_through.0);
         let joint = self.configuration.is_joint();
-        let has_gate = self.feature_gate != FeatureGateState::Unused;
-        out.put_u8(u8::from(joint) + 2 * u8::from(has_gate));
+        out.put_u8(u8::from(joint));
         encode_configuration(&self.configuration, out);
         if joint {
             encode_old_voters(self.configuration.old_voters(), out);
@@ -133,7 +132,7 @@ impl ReplicatedState {
             out.put_u8(groups);
             out.put_u64_le(self.outputs);
         }
-        if has_gate {
+        if self.feature_level >= FeatureLevel::EXPIRY {
             out.put_u64_le(self.feature_gate.encode());
         }
         if self.feature_level >= FeatureLevel::REHEARSED {
@@ -173,8 +172,7 @@ impl ReplicatedState {
         if executed_through > operation_index {
             return Err(LogDecodeError::Field("execution progress"));
         }
-        let (is_joint, has_gate) = decode_flags(from, feature_level)?;
-        let configuration = if is_joint {
+        let configuration = if get_flag(from, "joint flag")? {
             decode_joint_configuration(from)?
         } else {
             decode_configuration(from)?
@@ -228,7 +226,7 @@ impl ReplicatedState {
         } else {
             Default::default()
         };
-        let feature_gate = has_gate.then(|| decode_gate(from)).transpose()?;
+        let feature_gate = decode_gate(from, feature_level)?;
         let rehearsed = if feature_level >= FeatureLevel::REHEARSED {
             get_u64(from)?
         } else {
@@ -252,7 +250,7 @@ impl ReplicatedState {
             outputs,
             parent,
             feature_level,
-            feature_gate: feature_gate.unwrap_or_default(),
+            feature_gate,
             rehearsed,
         };
         if keys > replicated_state.keys_max() {
@@ -276,19 +274,11 @@ fn level_of(first: u8) -> Option<(FeatureLevel, bool)> {
     Some((level, is_extended))
 }
 
-/// Decodes whether the configuration is joint, and whether the state of the gate is stored.
-fn decode_flags(from: &mut Bytes, level: FeatureLevel) -> Result<(bool, bool), LogDecodeError> {
-    match get_u8(from)? {
-        flags @ (0 | 1) => Ok((flags == 1, false)),
-        flags @ (2 | 3) if level >= FeatureLevel::EXPIRY => Ok((flags == 3, true)),
-        _ => Err(LogDecodeError::Field("joint flag")),
+fn decode_gate(from: &mut Bytes, level: FeatureLevel) -> Result<FeatureGateState, LogDecodeError> {
+    if level < FeatureLevel::EXPIRY {
+        return Ok(FeatureGateState::Unused);
     }
-}
-
-fn decode_gate(from: &mut Bytes) -> Result<FeatureGateState, LogDecodeError> {
-    let gate = FeatureGateState::decode(get_u64(from)?);
-    gate.filter(|gate| *gate != FeatureGateState::Unused)
-        .ok_or(LogDecodeError::Field("feature gate"))
+    FeatureGateState::decode(get_u64(from)?).ok_or(LogDecodeError::Field("feature gate"))
 }
 
 /// Decodes the numbers of groups and of outputs, of a log that ends with the operation `last`.

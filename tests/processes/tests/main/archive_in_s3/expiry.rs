@@ -258,7 +258,15 @@ async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then
         .await;
     assert_rejected(cluster.raftctl(&limit).await, "an archiver of version 0.4.0");
     assert!(cluster.raftctl(&["explain"]).await.text().contains("archiver"));
-    append(&cluster, "orders/2").await;
+    let index = append(&cluster, "orders/2").await;
+    let mut old = start_old("--snapshot-every=1s");
+    wait_for(
+        &mut old,
+        0,
+        &format!("archived a snapshot after operation {index}"),
+    )
+    .await;
+    old.kill().await;
     cluster.kill_all().await;
     cluster.start_all();
     cluster.wait_until_ready().await;
