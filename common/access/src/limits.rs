@@ -8,6 +8,7 @@ use tonic::Status;
 
 use crate::audit::AuditLog;
 use crate::identity::CallerIdentity;
+use crate::prefixes::EXPIRE_SUBJECT;
 use crate::rejections::forbidden;
 use crate::rules::{GrantedPermissions, Permission};
 
@@ -81,6 +82,9 @@ impl PrefixAccessLimits {
     fn check(&self, needed: Permission, what: &str, text: &str) -> Result<(), Status> {
         if self.granted.covers(needed, text) {
             return Ok(());
+        }
+        if !text.is_empty() && EXPIRE_SUBJECT.starts_with(text) {
+            return Err(self.needs_all(needed, "the subject $expire"));
         }
         let Self { identity, .. } = self;
         let rule = self.granted.rule(&[needed], text);

@@ -2,6 +2,22 @@
 
 use raftlog_proto::SUBJECT_BYTES_MAX;
 
+/// Its operations name the prefixes of all clients, so no rule with prefixes covers it.
+pub(crate) const EXPIRE_SUBJECT: &str = "$expire";
+/// The subjects that only servers write, and that a rule with prefixes can cover.
+const GRANTABLE_RESERVED_SUBJECTS: [&str; 3] = ["$erase", "$invalid-output", "$tick"];
+
+/// The prefixes that the prefix of a rule stands for.
+pub(crate) fn granted_by(prefix: &str) -> Vec<String> {
+    if !EXPIRE_SUBJECT.starts_with(prefix) {
+        return vec![prefix.to_owned()];
+    }
+    let covered = GRANTABLE_RESERVED_SUBJECTS
+        .into_iter()
+        .filter(|subject| subject.starts_with(prefix));
+    covered.map(str::to_owned).collect()
+}
+
 /// A set of subjects. The prefixes ascend, and none begins with another, so at most one matches a text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SubjectPrefixSet(Vec<String>);

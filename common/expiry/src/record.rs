@@ -3,7 +3,7 @@
 use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::{ExpiryCutoffs, ExpiryRule};
+use crate::{ExpiryCutoffs, ExpiryRule, ExpiryRules};
 
 /// The subject of the operations that announce rules and move cutoffs. Only a leader appends them.
 pub const EXPIRE_SUBJECT: &str = "$expire";
@@ -50,6 +50,46 @@ impl ExpiryRecord {
     /// The data of its operation.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("it has only texts and numbers")
+    }
+
+    /// Fills in the time of the operation that has this record, for the rules that it announces.
+    #[must_use]
+    pub fn appended_at(mut self, time_micros: u64) -> Self {
+        for announced in &mut self.rules {
+            announced.announced_micros.get_or_insert(time_micros);
+        }
+        self
+    }
+
+    /// The next record of a leader with these rules. It announces those that are new or shorter, and keeps all cutoffs.
+    #[must_use]
+    pub fn with_rules(&self, rules: &ExpiryRules) -> Self {
+        let announce = |rule: &ExpiryRule| match self.rule(rule.prefix()) {
+            Some(earlier) => AnnouncedRule {
+                rule: rule.clone(),
+                announced_micros: earlier
+                    .announced_micros
+                    .filter(|_| rule.keeps_as_long_as(&earlier.rule)),
+                expired_operations: earlier.expired_operations,
+            },
+            None => rule.clone().into(),
+        };
+        Self {
+            rules: rules.iter().map(announce).collect(),
+            cutoffs: self.cutoffs.clone(),
+        }
+    }
+
+    /// Raises the cutoff of a prefix past this many further operations.
+    pub fn expire(&mut self, prefix: &str, cutoff: OperationIndex, operations: u64) {
+        self.cutoffs.raise(prefix, cutoff);
+        if let Some(announced) = self
+            .rules
+            .iter_mut()
+            .find(|announced| announced.rule.prefix() == prefix)
+        {
+            announced.expired_operations = announced.expired_operations.saturating_add(operations);
+        }
     }
 
     /// The rule of exactly this prefix.

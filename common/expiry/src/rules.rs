@@ -190,6 +190,17 @@ impl ExpiryRules {
         Ok(Self(rules))
     }
 
+    /// Parses and checks the texts of rules.
+    pub fn parse(texts: &[impl AsRef<str>]) -> Result<Self, InvalidExpiryRule> {
+        let rules = texts.iter().map(|text| text.as_ref().parse());
+        Self::new(rules.collect::<Result<_, _>>()?)
+    }
+
+    /// The texts of the rules.
+    pub fn texts(&self) -> Vec<String> {
+        self.iter().map(ToString::to_string).collect()
+    }
+
     /// Whether there is no rule.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

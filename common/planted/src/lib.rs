@@ -250,6 +250,28 @@ bugs! {
     CutoffBeforeCommit "cutoff-before-commit" "a replicator obeys a cutoff that is not committed",
     CutoffsBeyondFork "cutoffs-beyond-fork" "a recovery keeps cutoffs above the last shared operation",
     MergedChunksRemovedEarly "merged-chunks-removed-early" "a replicator removes a chunk before the merged chunk is on disk",
+    CutoffPassesOpenQueue "cutoff-passes-open-queue"
+        "a cutoff follows the positions of consumers, and ignores their open queues",
+    CutoffPassesStoredState "cutoff-passes-stored-state"
+        "a cutoff passes operations whose acknowledgements no checkpoint has stored",
+    CutoffNotCheckedAgain "cutoff-not-checked-again"
+        "a cutoff is proposed although a consumer was reset during the search for it",
+    CutoffBeforeCommandCommits "cutoff-before-command-commits"
+        "a cutoff relies on a deletion or reset that is not committed",
+    StartBelowProposedCutoff "start-below-proposed-cutoff"
+        "a consumer may start below a cutoff until that is committed",
+    RetiredCutoffDropped "retired-cutoff-dropped"
+        "a leader without rules forgets the cutoffs of earlier rules",
+    RuleActsWithoutGrace "rule-acts-without-grace"
+        "a new or shorter rule acts as soon as it is announced",
+    NoGraceAfterStart "no-grace-after-start"
+        "a node that has just started moves cutoffs",
+    ConsumerKeepsExpired "consumer-keeps-expired"
+        "a consumer leases expired operations from its memory",
+    RecentSubjectsIgnoreCutoffs "recent-subjects-ignore-cutoffs"
+        "the leader's table of recent subjects ignores cutoffs",
+    ConditionPassesExpired "condition-passes-expired"
+        "a condition holds because the operations that contradict it have expired",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
+use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::MalformedReplicationMessage;
+use crate::expiry::{ExpiryRecord, ExpiryReviewRequest};
 
 /// A message about consumers from a node to its replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +32,9 @@ pub enum ConsumersControl {
     /// [`End`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
     /// It also comes whenever the gate for the features of level 6 changes.
     LogTime(UnixMicros, FeatureGate),
+    /// The response is [`FromReplicator::Expiry`](crate::FromReplicator::Expiry). The first request comes before [`Begin`](Self::Begin),
+    /// unless the log cannot have a cutoff yet.
+    ReviewExpiry(Arc<ExpiryReviewRequest>),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,
 }
@@ -39,10 +44,12 @@ pub enum ConsumersControl {
 pub struct ConsumerStateDeltaCheckpoint {
     /// The node ignores the checkpoints of earlier epochs.
     pub epoch: u64,
-    /// Empty only in the last checkpoint.
+    /// Empty only in the last checkpoint, and with `expiry`.
     pub changes: Arc<ReplicatedKvTableDelta>,
     /// It ends the response to [`ConsumersControl::Handover`]. From feature level 5 on, a replicator that stops sends it without a request.
     pub is_last: bool,
+    /// Instead of changes: the next `$expire` operation. The node confirms it like a checkpoint, even if it may not append it.
+    pub expiry: Option<Arc<ExpiryRecord>>,
 }
 
 impl ConsumersControl {
@@ -55,6 +62,7 @@ impl ConsumersControl {
             Self::Handover => Event::Handover(true),
             Self::LogTime(time, FeatureGate::Closed) => Event::LogTimeMicros(time.0),
             Self::LogTime(time, FeatureGate::Open) => Event::OpenGateLogTimeMicros(time.0),
+            Self::ReviewExpiry(request) => Event::ReviewExpiry(request.encode()),
             Self::End => Event::End(true),
         };
         v1::ConsumersControl { event: Some(event) }
@@ -73,6 +81,9 @@ impl ConsumersControl {
                 Event::Handover(_) => Self::Handover,
                 Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Closed),
                 Event::OpenGateLogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Open),
+                Event::ReviewExpiry(request) => {
+                    Self::ReviewExpiry(Arc::new(ExpiryReviewRequest::decode(&request)?))
+                }
                 Event::End(_) => Self::End,
             },
         )
@@ -85,14 +96,25 @@ impl ConsumerStateDeltaCheckpoint {
             epoch: self.epoch,
             changes: encode(&self.changes),
             last: self.is_last,
+            expiry: self
+                .expiry
+                .map(|record| record.encode().into())
+                .unwrap_or_default(),
         }
     }
 
     pub(crate) fn decode(checkpoint: v1::ConsumersCheckpoint) -> Result<Self, MalformedReplicationMessage> {
+        let expiry = ExpiryRecord::decode(OperationIndex::MAX, &checkpoint.expiry);
+        if expiry.is_none() && !checkpoint.expiry.is_empty() {
+            return Err(MalformedReplicationMessage(
+                "the proposed $expire operation is invalid",
+            ));
+        }
         Ok(Self {
             epoch: checkpoint.epoch,
             changes: decode(checkpoint.changes)?,
             is_last: checkpoint.last,
+            expiry: expiry.map(Arc::new),
         })
     }
 }

@@ -34,6 +34,8 @@ pub enum FromReplicator {
     Parking(ParkedOperationsReport),
     /// The changes in the table of consumers.
     Checkpoint(ConsumerStateDeltaCheckpoint),
+    /// The response to [`ConsumersControl::ReviewExpiry`](crate::ConsumersControl::ReviewExpiry).
+    Expiry(v1::ExpiryReviewResponse),
     /// The next outputs of the state machine.
     Outputs(StateMachineOutputBatch),
     /// A client of the replicator needs a read index; the response is
@@ -202,6 +204,7 @@ impl FromReplicator {
             Self::Executor(status) => Message::Executor(*status),
             Self::Parking(report) => Message::Parking(report.encode()),
             Self::Checkpoint(checkpoint) => Message::Checkpoint(checkpoint.encode()),
+            Self::Expiry(response) => Message::Expiry(response),
             Self::Outputs(outputs) => Message::Outputs(outputs.encode()),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
             Self::QueryResponse {
@@ -262,6 +265,7 @@ impl FromReplicator {
                 Message::Checkpoint(checkpoint) => {
                     Self::Checkpoint(ConsumerStateDeltaCheckpoint::decode(checkpoint)?)
                 }
+                Message::Expiry(response) => Self::Expiry(response),
                 Message::Outputs(outputs) => Self::Outputs(StateMachineOutputBatch::decode(outputs)?),
                 Message::History(_) | Message::ArchiverCall(_) => {
                     return Err(MalformedReplicationMessage(

@@ -12,13 +12,14 @@ use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::RaftMember;
+use raftlog_replicate_log::expiry::ExpiryRules;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_tls::secrets::redacted_value;
 use raftlog_tls::{TlsFiles, TlsModes};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::flags::{DEFAULT_REPLICATOR_URL, NodeFlags, REPLICATOR_PORT};
-use raftlog_core::SnapshotPolicy;
+use raftlog_core::{ExpiryPolicy, SnapshotPolicy};
 
 /// Lowest minimum election timeout: below it, scheduling delays alone would cause elections.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(20);
@@ -54,6 +55,7 @@ pub(crate) struct NodeServerConfig {
     /// `None` if the flag is not given: the node then uses the value that its data directory remembers.
     pub(crate) retain_all: Option<bool>,
     pub(crate) allow_erasure: bool,
+    pub(crate) expiry: ExpiryPolicy,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: FeatureLevelRange,
@@ -158,6 +160,10 @@ impl NodeServerConfig {
             },
             retain_all: flags.retain_all,
             allow_erasure: flags.allow_erasure.unwrap_or(false),
+            expiry: ExpiryPolicy {
+                rules: parse_expiry_rules(&flags.expire)?,
+                grace: flags.expire_grace,
+            },
             lease_reads: flags.lease_reads,
             supports: FeatureLevelRange::default(),
             feature_level_delay: flags.feature_level_delay,
@@ -372,6 +378,20 @@ fn addresses(
             )
         }
     }
+}
+
+/// Skips empty texts, which come from an empty variable or from its last line break.
+fn parse_expiry_rules(texts: &[String]) -> anyhow::Result<ExpiryRules> {
+    let parse = |text: &String| {
+        text.parse()
+            .map_err(|why| anyhow!("--expire {text:?} is invalid: {why}"))
+    };
+    let rules = texts
+        .iter()
+        .filter(|text| !text.is_empty())
+        .map(parse)
+        .collect::<anyhow::Result<_>>()?;
+    ExpiryRules::new(rules).map_err(|why| anyhow!("--expire is invalid: {why}"))
 }
 
 #[cfg(test)]

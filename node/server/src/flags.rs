@@ -106,6 +106,22 @@ pub(crate) struct NodeFlags {
           default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) allow_erasure: Option<bool>,
 
+    /// Remove the operations of a prefix at this age, unless a consumer has yet to handle them, as in jobs/=7d. With a second age, as in
+    /// metrics/=1d..2d, wait for consumers no longer than that. Repeat it for up to 64 prefixes; the variable has a rule on each line. Set it
+    /// on all nodes, because the leader's rules apply. It needs --retain-all and the executor none
+    #[arg(
+        long,
+        env = "RAFT_EXPIRE",
+        value_name = "PREFIX=AGE[..AGE]",
+        value_delimiter = '\n'
+    )]
+    pub(crate) expire: Vec<String>,
+
+    /// Let nothing expire for this long after a rule is new or shorter, after this node has started, and after the time of the log has
+    /// jumped. The leader's value counts
+    #[arg(long, env = "RAFT_EXPIRE_GRACE", value_name = "DURATION", default_value = "1h", value_parser = quantity::duration)]
+    pub(crate) expire_grace: Duration,
+
     /// As leader, answer reads by its lease while it holds a lease. Set this to false where the rates of clocks may differ by more
     /// than 10 %, or where clocks stop while a host is paused
     #[arg(long, env = "RAFT_LEASE_READS", value_name = "true|false", default_value_t = true,

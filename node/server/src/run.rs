@@ -224,6 +224,7 @@ async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileSy
             supports: config.supports,
             feature_level_delay: config.feature_level_delay,
             bootstrap_wait: BOOTSTRAP_WAIT,
+            expiry: config.expiry.clone(),
             retain_all: false,
         };
         open_directory(&config.data_dir, &node_config, config.retain_all)

@@ -225,7 +225,7 @@ impl ConsumerFuzzHarness {
                 ConsumerEffect::CancelReads(generation) => {
                     self.reads.retain(|read| read.generation != generation)
                 }
-                ConsumerEffect::FilterNarrowed { .. } => {}
+                ConsumerEffect::FilterNarrowed { .. } | ConsumerEffect::Expiry(_) => {}
                 ConsumerEffect::Checkpoint(checkpoint) => {
                     let is_empty_last = checkpoint.is_last && checkpoint.changes.0.is_empty();
                     assert!(is_empty_last || self.table.accepts(&checkpoint.changes, FeatureLevel::LATEST));

@@ -195,6 +195,7 @@ fn config(retain_all: bool) -> NodeConfig {
         supports: FeatureLevelRange::default(),
         feature_level_delay: Duration::ZERO,
         bootstrap_wait: Duration::ZERO,
+        expiry: raftlog_core::ExpiryPolicy::default(),
         retain_all,
         limits: NodeLimits {
             subjects_max: 2,
@@ -296,6 +297,7 @@ impl NodeFuzzHarness {
                         last_indexes: response.last_indexes.into_iter().map(OperationIndex).collect(),
                         first_index: OperationIndex(response.first_index),
                         searched_through: OperationIndex(response.searched_through),
+                        expired_through: response.expired_through.into_iter().map(OperationIndex).collect(),
                     }),
             },
             kind::TIME => NodeInput::WallClock(UnixMicros(number(&bytes))),

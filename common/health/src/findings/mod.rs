@@ -4,6 +4,7 @@
 mod consumer_causes;
 mod consumers;
 mod execution;
+mod expiry;
 mod features;
 mod finding;
 mod history;
@@ -57,6 +58,7 @@ pub fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<Hea
         findings.extend(space::findings(health));
         findings.extend(execution::findings(health));
         findings.extend(parking::findings(health));
+        findings.extend(expiry::findings(health));
         findings.extend(security::findings(health));
         findings.extend(feature_findings(health, advice));
     }

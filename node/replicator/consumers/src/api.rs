@@ -138,6 +138,12 @@ pub enum ConsumerRejection {
         "the members keep only the operations from {0} on: redeliver from that index, or from a later one"
     )]
     NotRetained(OperationIndex),
+    /// A start or a redelivery is not above this cutoff.
+    #[error(
+        "operations that this would deliver have expired, through index {0}: begin after that index, or give the consumer the start 'first' \
+         to get all that are kept"
+    )]
+    Expired(OperationIndex),
     /// This replicator does not serve consumers now.
     #[error("the leader is changing, or its replicator does not serve consumers yet: try again")]
     NotLeading,
@@ -160,7 +166,7 @@ impl ConsumerRejection {
             Self::FeatureUnavailable(_) | Self::GateClosed(_) => reason::FEATURE_UNAVAILABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,
-            Self::OutOfRange { .. } | Self::NotRetained(_) => reason::OUT_OF_RANGE,
+            Self::OutOfRange { .. } | Self::NotRetained(_) | Self::Expired(_) => reason::OUT_OF_RANGE,
             Self::NotLeading => reason::NO_LEADER,
             Self::LeadershipLost => reason::LEADERSHIP_LOST,
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 
 use crate::api::{ConsumerCallId, ConsumerRejection, Response};
+use crate::expiry::ExpiryEffect;
 use crate::read::{ConsumerGeneration, ConsumerReadRequest};
 
 /// An effect that the driver has to perform.
@@ -19,6 +20,8 @@ pub enum ConsumerEffect {
     CancelReads(ConsumerGeneration),
     /// Send this checkpoint to the node, which appends it to the log.
     Checkpoint(ConsumerStateDeltaCheckpoint),
+    /// Act for the expiry of operations.
+    Expiry(ExpiryEffect),
     /// Log that subjects or prefixes were removed from a filter.
     FilterNarrowed {
         /// The name of the consumer.

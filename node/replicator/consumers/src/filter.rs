@@ -77,6 +77,15 @@ pub(crate) fn intersection(first: &ConsumerFilter, second: &ConsumerFilter) -> O
     (entry_count(&both) > 0).then_some(both)
 }
 
+/// The part of a filter within a prefix, or `None` if they do not overlap.
+pub(crate) fn within(filter: &ConsumerFilter, prefix: &str) -> Option<ConsumerFilter> {
+    let of_prefix = ConsumerFilter {
+        subjects: Vec::new(),
+        prefixes: vec![prefix.to_owned()],
+    };
+    intersection(&of_prefix, filter)
+}
+
 /// The entries that meet a condition, or `None` if there are none. The condition gets each entry as a filter of its own.
 pub(crate) fn select_entries(
     filter: &ConsumerFilter,

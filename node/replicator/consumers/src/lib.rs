@@ -13,7 +13,7 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | match | a committed operation that the consumer's filter selects, unless it is erased |
+//! | match | a committed operation that the consumer's filter selects, unless it is erased or has expired |
 //! | queue | the matches of one subject, or all matches if the order is `log` |
 //! | open queue | a queue with a match that the position has passed, and that is not done |
 //! | scheduled | a match is scheduled until the consumer's delay has passed, and then **due** |
@@ -32,6 +32,7 @@ mod api;
 mod consumer;
 mod effect;
 mod epoch;
+mod expiry;
 mod filter;
 mod log_clock;
 mod owner;
@@ -41,6 +42,7 @@ mod settings;
 pub mod stored;
 mod worker_name;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::codec::LogDecodeError;
@@ -49,6 +51,7 @@ use raftlog_application::table::ReplicatedKvTable;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest};
 use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -60,6 +63,9 @@ pub use api::{
 use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
 use epoch::ConsumerLeaderEpochState;
+pub use expiry::{
+    ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex,
+};
 pub use filter::matches;
 use log_clock::LogClock;
 pub use pool::pool_places_per_consumer;
@@ -116,6 +122,11 @@ struct ConsumerContext {
     pool_used: usize,
     /// The last committed `$erase` operation, or 0.
     last_erasure: OperationIndex,
+    /// The cutoffs that the reads of this replicator obey.
+    cutoffs: Arc<ExpiryCutoffs>,
+    /// The node's latest request, until its review begins.
+    expiry_request: Option<Arc<ExpiryReviewRequest>>,
+    last_expiry_query: ExpiryQueryId,
     /// `None` below feature level 5, where the node does not report the log time.
     log_clock: Option<LogClock>,
     /// Whether the features of level 6 may be used now.
@@ -186,6 +197,9 @@ impl ConsumerCore {
             last_generation: 0,
             pool_used: 0,
             last_erasure: OperationIndex(0),
+            cutoffs: Arc::default(),
+            expiry_request: None,
+            last_expiry_query: ExpiryQueryId::default(),
             log_clock: None,
             gate: FeatureGate::Closed,
             call_clock: LogClock::default(),
@@ -210,12 +224,9 @@ impl ConsumerCore {
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
                 if !self.is_stopping {
-                    self.epoch = Some(ConsumerLeaderEpochState::begin(
-                        now,
-                        number,
-                        &table,
-                        &mut self.context,
-                    )?);
+                    let mut epoch = ConsumerLeaderEpochState::begin(now, number, &table, &mut self.context)?;
+                    epoch.apply_cutoffs(now, &ExpiryCutoffs::new(), &mut self.context);
+                    self.epoch = Some(epoch);
                 }
             }
             (ConsumersControl::LogTime(reported, gate), epoch) => {
@@ -231,9 +242,11 @@ impl ConsumerCore {
             (ConsumersControl::End, _) => {
                 self.end_epoch();
                 self.context.log_clock = None;
+                self.context.expiry_request = None;
                 self.context.gate = FeatureGate::Closed;
             }
-            (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(),
+            (ConsumersControl::ReviewExpiry(request), _) => self.context.expiry_request = Some(request),
+            (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(&mut self.context),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
             (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(&self.context),
             (_, None) => {}
@@ -352,6 +365,28 @@ impl ConsumerCore {
             if let Some(epoch) = &mut self.epoch {
                 epoch.forget_operations(&mut self.context);
             }
+        }
+    }
+
+    /// Takes the cutoffs of the replicator. The driver calls this before a poll whose commit index includes their `$expire` operation.
+    pub fn cutoffs_committed(&mut self, now: MonotonicTime, cutoffs: &Arc<ExpiryCutoffs>) {
+        if !Arc::ptr_eq(cutoffs, &self.context.cutoffs) {
+            let earlier = std::mem::replace(&mut self.context.cutoffs, Arc::clone(cutoffs));
+            if let Some(epoch) = &mut self.epoch {
+                epoch.apply_cutoffs(now, &earlier, &mut self.context);
+            }
+        }
+    }
+
+    /// Takes the result of an [`ExpiryEffect::Query`].
+    pub fn expiry_query_completed(
+        &mut self,
+        now: MonotonicTime,
+        id: ExpiryQueryId,
+        result: ExpiryQueryResult,
+    ) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.expiry_query_completed(now, id, result, &mut self.context);
         }
     }
 

@@ -60,4 +60,6 @@ mod tests;
 mod workers;
 
 pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
-pub use replica::{ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome, TICK_SUBJECT};
+pub use replica::{
+    ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome, TICK_SUBJECT, expire_operation,
+};

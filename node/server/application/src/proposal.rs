@@ -94,7 +94,7 @@ impl Proposal {
 pub struct AppendCondition {
     /// The subject, which is not empty.
     pub subject: String,
-    /// With 0, the condition holds only if the subject was never used.
+    /// With 0, the condition holds only if the subject was never used, or all its operations have expired.
     pub unchanged_since: OperationIndex,
 }
 
@@ -107,6 +107,8 @@ pub struct SubjectLookupResponse {
     pub first_index: OperationIndex,
     /// The last operation that was searched.
     pub searched_through: OperationIndex,
+    /// For each condition, the cutoff of its subject. It may be empty if nothing has expired.
+    pub expired_through: Vec<OperationIndex>,
 }
 
 /// A proposal was committed.
@@ -173,6 +175,8 @@ pub enum ProposalRejection {
         /// The first operation that is kept.
         first_index: OperationIndex,
     },
+    /// A condition reaches back before this cutoff of its subject.
+    ConditionExpired(OperationIndex),
     /// The idempotency key was used for other operations, which begin at that index.
     KeyReused(OperationIndex),
     /// New idempotency keys arrive faster than old keys may be evicted. There is space again after [`crate::keys::KEY_STEP`].

@@ -2,9 +2,13 @@
 //! a read from disk.
 //!
 //! A table belongs to one term of one leader. A leader never truncates its log, so the table cannot refer to a truncated operation.
+//!
+//! The table also has the cutoffs of the `$expire` operations that it has covered. Any other cutoff is below the floor, so it matters only
+//! to conditions that need a lookup, whose response has it.
 
 use std::collections::HashMap;
 
+use raftlog_expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_raft::ids::OperationIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -28,6 +32,9 @@ pub(crate) struct SubjectLastIndexCache {
     middle: OperationIndex,
     /// The subjects of the operations above `middle`.
     newer: SubjectTableGeneration,
+    cutoffs: ExpiryCutoffs,
+    /// The last `$expire` operation that has raised `cutoffs`, or 0.
+    last_expiry: OperationIndex,
 }
 
 impl SubjectLastIndexCache {
@@ -43,6 +50,8 @@ impl SubjectLastIndexCache {
             older: SubjectTableGeneration::new(),
             middle: floor,
             newer: SubjectTableGeneration::new(),
+            cutoffs: ExpiryCutoffs::new(),
+            last_expiry: OperationIndex(0),
         };
         entries.for_each(|entry| table.record(entry));
         table
@@ -50,6 +59,14 @@ impl SubjectLastIndexCache {
 
     pub(crate) fn floor(&self) -> OperationIndex {
         self.floor
+    }
+
+    pub(crate) fn cutoffs(&self) -> &ExpiryCutoffs {
+        &self.cutoffs
+    }
+
+    pub(crate) fn last_expiry(&self) -> OperationIndex {
+        self.last_expiry
     }
 
     /// Number of subjects. A subject that is in both generations counts twice.
@@ -63,8 +80,14 @@ impl SubjectLastIndexCache {
             return;
         };
         let before = entry.operation_index - entry.operation_count();
-        for ((envelope, _), number) in submission.operations.parts().zip(1..) {
+        for ((envelope, data), number) in submission.operations.parts().zip(1..) {
             let subject = EncodedSubjectAndHeaders::subject_of(envelope);
+            if subject == EXPIRE_SUBJECT.as_bytes()
+                && let Some(record) = ExpiryRecord::decode(before + number, data)
+                && self.cutoffs.merge(&record.cutoffs)
+            {
+                self.last_expiry = before + number;
+            }
             if !subject.is_empty() {
                 self.newer.insert(key(subject), before + number);
             }

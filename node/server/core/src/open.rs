@@ -10,7 +10,7 @@ use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 use super::api::{NodeConfig, NodeLimits, NodeOutput};
-use super::cluster_member::{JoinedNodeCore, MemberInitialState, MemberRemovalState};
+use super::cluster_member::{ExpirySupervisor, JoinedNodeCore, MemberInitialState, MemberRemovalState};
 use super::joining::ClusterJoinState;
 use super::joining::formation::ClusterFormationState;
 use super::log_budget::LogSizeBudget;
@@ -125,6 +125,7 @@ pub(super) fn start_member(
         was_listed,
         removal: MemberRemovalState::new(identity.removed_by),
         earlier_appends: appends,
+        expiry: ExpirySupervisor::new(config.expiry.clone(), now),
         log_budget,
         log_size,
         snapshot_builder: SnapshotBuilder::new(

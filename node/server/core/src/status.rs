@@ -76,6 +76,8 @@ impl NodeCore {
             ticks: 0,
             outputs: 0,
             log_time_offset_micros: None,
+            event_store_obstacle: None,
+            expiry: None,
             configuration: standing.configuration,
             parent: None,
             log_start: None,

@@ -41,6 +41,7 @@ pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
             ),
             [("first_index", first_index.to_string())],
         ),
+        ProposalRejection::ConditionExpired(cutoff) => condition_expired(cutoff.0),
         ProposalRejection::KeyReused(first) => with_metadata(
             Code::FailedPrecondition,
             reason::IDEMPOTENCY_KEY_REUSED,
@@ -426,6 +427,22 @@ pub(crate) fn bootstrap(rejection: BootstrapRejection) -> Status {
         ),
         BootstrapRejection::Invalid(why) => invalid(why),
     }
+}
+
+/// Released clients expect a `first_index` with this reason. The subject's history is complete from there on.
+fn condition_expired(cutoff: u64) -> Status {
+    with_metadata(
+        Code::FailedPrecondition,
+        reason::CONDITION_TOO_OLD,
+        format!(
+            "the subject of a condition may have had operations after unchanged_since, but those through {cutoff} have expired; read the \
+             subject again, and decide again"
+        ),
+        [
+            ("first_index", (cutoff + 1).to_string()),
+            ("expired_through", cutoff.to_string()),
+        ],
+    )
 }
 
 #[cfg(test)]

@@ -128,6 +128,7 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
         }));
     }
     let mut last_indexes = Vec::new();
+    let mut cutoffs = Vec::new();
     let mut first_index = 0;
     let mut searched_through = u64::MAX;
     let mut asked = asked.into_iter();
@@ -143,14 +144,18 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
             .await
             .filter(|response| response.last_indexes.len() == count)?;
         last_indexes.extend(response.last_indexes);
+        cutoffs.extend(response.expired_through);
+        cutoffs.resize(last_indexes.len(), 0);
         first_index = first_index.max(response.first_index);
         searched_through = searched_through.min(response.searched_through);
     }
     let mut last_indexes = last_indexes.into_iter().map(OperationIndex);
+    let mut cutoffs = cutoffs.into_iter().map(OperationIndex);
     let found = counts.into_iter().map(|count| SubjectLookupResponse {
         last_indexes: last_indexes.by_ref().take(count).collect(),
         first_index: OperationIndex(first_index),
         searched_through: OperationIndex(searched_through),
+        expired_through: cutoffs.by_ref().take(count).collect(),
     });
     Some(found.collect())
 }
@@ -186,6 +191,13 @@ mod tests {
                 last_indexes: request.conditions.iter().map(|it| it.unchanged_since).collect(),
                 first_index: calls.get(),
                 searched_through: 10 * calls.get(),
+                // The first cutoff comes between the two calls.
+                expired_through: request
+                    .conditions
+                    .iter()
+                    .filter(|_| calls.get() > 1)
+                    .map(|_| 1)
+                    .collect(),
             }))
         };
         let ranges = [0..2, 2..5_000, 5_000..5_001];
@@ -195,6 +207,10 @@ mod tests {
             .map(|(through, since)| lookup(through, since))
             .collect();
         let expected = ranges.map(|since| SubjectLookupResponse {
+            expired_through: since
+                .clone()
+                .map(|at| OperationIndex((at >= LOOKED_UP_SUBJECTS_MAX as u64).into()))
+                .collect(),
             last_indexes: since.map(OperationIndex).collect(),
             first_index: OperationIndex(2),
             searched_through: OperationIndex(10),
@@ -208,6 +224,7 @@ mod tests {
             last_indexes: vec![OperationIndex(index)],
             first_index: OperationIndex(1),
             searched_through: OperationIndex(9),
+            expired_through: Vec::new(),
         };
         let replied = tokio::sync::Notify::new();
         let mut replies = Vec::new();

@@ -37,6 +37,12 @@ pub(crate) struct PeerLabel {
     pub(crate) node: NodeNumber,
 }
 
+/// Label `prefix`: the prefix of a rule of expiry.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ExpiryPrefixLabel {
+    prefix: String,
+}
+
 /// Label `op`: write, create, fill, read, replace, remove.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct DiskOpLabel {
@@ -130,6 +136,16 @@ raftlog_metrics::declare! {
         erased_through: UnsignedGauge = "raftlog_node_erased_through_index",
         /// Erasures that wait for their pass in this member's replicator, of at most 10,000
         pending_erasures: UnsignedGauge = "raftlog_node_pending_erasures",
+        /// On the leader, by prefix of `--expire`: the last operation that has expired
+        expiry_cutoff: Family<ExpiryPrefixLabel, UnsignedGauge> = "raftlog_node_expiry_cutoff_index",
+        /// On the leader, by prefix of `--expire`: the first age of the rule
+        expiry_age: Family<ExpiryPrefixLabel, SecondsGauge> = "raftlog_node_expiry_age_seconds",
+        /// On the leader, by prefix of `--expire`: how long a consumer has kept an operation beyond that age
+        expiry_held: Family<ExpiryPrefixLabel, SecondsGauge> = "raftlog_node_expiry_held_seconds",
+        /// On the leader, by prefix of `--expire`: 1 during the grace period of a new or shorter rule
+        expiry_announced: Family<ExpiryPrefixLabel, UnsignedGauge> = "raftlog_node_expiry_announced",
+        /// 1 while this leader has a rule of `--expire` that cannot act; `raftctl expiry status` says why
+        expiry_blocked: UnsignedGauge = "raftlog_node_expiry_blocked",
         /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
         unverified_bytes: UnsignedGauge = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
@@ -305,6 +321,34 @@ impl NodeMetrics {
         self.condition_subjects.set(status.conditions.subjects);
         self.subject_lookups_waiting.set(status.conditions.lookups);
         self.observe_history(status);
+        self.observe_expiry(status.expiry.as_deref());
+    }
+
+    fn observe_expiry(&self, expiry: Option<&v1::ExpiryStatus>) {
+        self.expiry_cutoff.clear();
+        self.expiry_age.clear();
+        self.expiry_held.clear();
+        self.expiry_announced.clear();
+        let seconds = |milliseconds| Duration::from_millis(milliseconds).as_secs_f64();
+        let mut is_blocked = expiry.is_some_and(|expiry| expiry.obstacle.is_some());
+        let prefixes = expiry.into_iter().flat_map(|expiry| &expiry.prefixes);
+        for rule in prefixes.filter(|prefix| prefix.state() != v1::PrefixExpiryState::Retired) {
+            let label = ExpiryPrefixLabel {
+                prefix: rule.prefix.clone(),
+            };
+            let held = rule.hold.as_ref().map_or(0, |hold| hold.held_milliseconds);
+            let is_announced = rule.state() == v1::PrefixExpiryState::Announced;
+            self.expiry_cutoff.get_or_create(&label).set(rule.expired_through);
+            self.expiry_age
+                .get_or_create(&label)
+                .set(seconds(rule.after_milliseconds));
+            self.expiry_held.get_or_create(&label).set(seconds(held));
+            self.expiry_announced
+                .get_or_create(&label)
+                .set(is_announced.into());
+            is_blocked |= rule.state() == v1::PrefixExpiryState::TooManyPrefixes;
+        }
+        self.expiry_blocked.set(is_blocked.into());
     }
 
     fn observe_history(&self, status: &NodeCoreStatus) {

@@ -268,6 +268,8 @@ pub(crate) mod tests {
             ticks: 0,
             outputs: 0,
             log_time_offset_micros: None,
+            event_store_obstacle: None,
+            expiry: None,
             elected_by: None,
             disks: raftlog_core::DiskProblems::default(),
             retention: raftlog_core::LogRetentionStatus::default(),

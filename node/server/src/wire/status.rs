@@ -125,6 +125,7 @@ pub(crate) fn status_to_wire(
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
+        expiry: status.expiry.as_deref().cloned(),
         history: history_to_wire(status),
         feature_gate: gate_to_wire(status, core, config),
     }

@@ -142,6 +142,7 @@ fn node_appending() -> Vec<u8> {
         last_indexes: vec![0],
         first_index: 1,
         searched_through: 4,
+        expired_through: Vec::new(),
     };
     let mut data = vec![0];
     data.extend(input(&[

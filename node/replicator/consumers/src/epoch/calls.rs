@@ -9,6 +9,7 @@ use raftlog_planted::plant;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;
@@ -27,6 +28,7 @@ use crate::consumer::handlers::pool::QueuePoolHandler;
 use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::consumer::views::status::check_listing;
+use crate::expiry::ExpiryPlanner;
 use crate::owner;
 use crate::settings::{ValidatedConsumerSettings, check_name};
 use crate::worker_name::WorkerName;
@@ -89,6 +91,26 @@ fn position_of(call: &ConsumerApiCall) -> Result<Option<OperationIndex>, Consume
         }
     };
     Ok(Some(first.saturating_sub(1)))
+}
+
+/// Rejects a start at an index or a time if the consumer would miss expired operations after this position.
+fn check_not_expired(
+    call: &ConsumerApiCall,
+    position: OperationIndex,
+    settings: &ValidatedConsumerSettings,
+    expiry: &ExpiryPlanner,
+    context: &ConsumerContext,
+) -> Result<(), ConsumerRejection> {
+    let highest = |cutoffs: &ExpiryCutoffs| {
+        let overlapping = cutoffs
+            .iter()
+            .filter(|(prefix, _)| filter::within(&settings.filter, prefix).is_some());
+        overlapping.map(|(_, cutoff)| cutoff).max().unwrap_or_default()
+    };
+    match start_of(&call.request) {
+        Some(At::Index(_) | At::TimeMicros(_)) => expiry.check_start(position + 1, highest, context),
+        Some(At::First(_) | At::New(_)) | None => Ok(()),
+    }
 }
 
 /// Rejects settings that an older version would drop, unless the feature level rules that version out.
@@ -232,6 +254,11 @@ impl ConsumerLeaderEpochState {
             Request::Redeliver(request) => {
                 self.count_pool(context);
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
+                if request.from_index > 0 && filter::matches(&consumer.settings().filter, &request.subject) {
+                    let from = OperationIndex(request.from_index);
+                    self.expiry
+                        .check_start(from, |cutoffs| cutoffs.of_subject(&request.subject), context)?;
+                }
                 match &call.start {
                     Some(Err(rejection)) => return Err(rejection.clone()),
                     None if (1..=call.commit.0).contains(&request.from_index) => {
@@ -248,6 +275,7 @@ impl ConsumerLeaderEpochState {
                 let Some(position) = position_of(call)? else {
                     return Ok(ConsumerCallContinuation::LookUpStart);
                 };
+                check_not_expired(call, position, consumer.settings(), &self.expiry, context)?;
                 self.last_command = command?;
                 let mut settings = consumer.settings().clone();
                 settings.start = start_of(&call.request);
@@ -382,6 +410,7 @@ impl ConsumerLeaderEpochState {
         let Some(position) = position_of(call)? else {
             return Ok(ConsumerCallContinuation::LookUpStart);
         };
+        check_not_expired(call, position, &settings, &self.expiry, context)?;
         if self.consumers.len() >= GROUPS_MAX {
             return Err(ConsumerRejection::TooManyConsumers("the cluster", GROUPS_MAX));
         }

@@ -4,6 +4,7 @@
 //! effect of a command is held until then, so no client learns of a state that a change of leader could undo.
 
 mod calls;
+mod expiry;
 mod subject;
 mod views;
 
@@ -28,6 +29,7 @@ use crate::consumer::handlers::pool::QueuePoolHandler;
 use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::effect::ConsumerEffect;
+use crate::expiry::ExpiryPlanner;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
 use crate::{AT_ONCE, CHECKPOINT_INTERVAL, ConsumerContext, POSITION_INTERVAL, stored};
 use views::PendingConsumerInfoRequest;
@@ -95,6 +97,7 @@ pub(crate) struct ConsumerLeaderEpochState {
     next_positions: MonotonicTime,
     /// The log or a disk is too full for checkpoints.
     is_full: bool,
+    expiry: ExpiryPlanner,
     view_requests: Vec<PendingConsumerInfoRequest>,
     /// In ascending order of their commands.
     deferred_responses: VecDeque<ConsumerReplyAwaitingCommit>,
@@ -131,6 +134,7 @@ impl ConsumerLeaderEpochState {
             store_through: OperationIndex(0),
             next_positions: now,
             is_full: false,
+            expiry: ExpiryPlanner::new(number, context),
             view_requests: Vec::new(),
             deferred_responses: VecDeque::new(),
         })
@@ -161,7 +165,8 @@ impl ConsumerLeaderEpochState {
     }
 
     /// Notes that the node has committed the checkpoint in flight. The next poll sends the responses that have waited for it.
-    pub(crate) fn checkpoint_committed(&mut self) {
+    pub(crate) fn checkpoint_committed(&mut self, context: &mut ConsumerContext) {
+        self.expiry.checkpoint_committed(context);
         if let Some(command) = self.in_flight.take() {
             self.committed_command = command;
         }
@@ -176,6 +181,7 @@ impl ConsumerLeaderEpochState {
     /// applied in memory.
     pub(crate) fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
+        self.expiry.is_full = is_full;
     }
 
     pub(crate) fn hand_over(&mut self, context: &ConsumerContext) {
@@ -273,6 +279,7 @@ impl ConsumerLeaderEpochState {
                 self.complete_updates(now, context);
             }
         }
+        self.poll_expiry(now, commit, context);
         let budgets = self.budgets(context);
         self.count_pool(context);
         for consumer in self.consumers.values_mut() {
@@ -349,9 +356,9 @@ impl ConsumerLeaderEpochState {
     }
 
     fn checkpoint_deadline(&self) -> MonotonicTime {
+        let has_space = !self.is_full || self.expiry.to_store.needs_checkpoint;
         // No command is accepted while the log is full, but one that was accepted before has to reach the node.
-        let is_wanted =
-            self.committed_command < self.last_command || (self.wants_checkpoint && !self.is_full);
+        let is_wanted = self.committed_command < self.last_command || (self.wants_checkpoint && has_space);
         match self.phase {
             ConsumerLeaderEpochPhase::HandingOver if self.in_flight.is_none() => AT_ONCE,
             ConsumerLeaderEpochPhase::Serving if self.in_flight.is_none() && is_wanted => {
@@ -395,6 +402,7 @@ impl ConsumerLeaderEpochState {
             .consumers
             .values()
             .any(|consumer| consumer.checkpoints().is_within_round());
+        self.expiry.to_store.needs_checkpoint &= has_round;
         self.next_checkpoint = if has_round { now } else { now + CHECKPOINT_INTERVAL };
         let is_handover_due = |consumer: &Consumer| consumer.checkpoints().is_handover_due();
         let is_last = self.phase == ConsumerLeaderEpochPhase::HandingOver
@@ -421,6 +429,7 @@ impl ConsumerLeaderEpochState {
                 epoch: self.number,
                 changes: Arc::new(changes),
                 is_last,
+                expiry: None,
             }));
     }
 

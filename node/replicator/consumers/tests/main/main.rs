@@ -6,6 +6,7 @@ mod commands;
 mod cost;
 mod delay;
 mod deployments;
+mod expiry;
 mod handlers;
 mod handover;
 mod leases;

@@ -18,6 +18,8 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
+use crate::expiry::ExpiryFixtureState;
+
 pub(crate) type CallResult = Result<Response, ConsumerRejection>;
 
 pub(crate) type CommandFactory = fn(&ConsumerFixture) -> Request;
@@ -65,6 +67,7 @@ pub(crate) struct ConsumerFixture {
     last_call: u64,
     pub(crate) responses: BTreeMap<ConsumerCallId, CallResult>,
     pub(crate) cost: ReadCostStats,
+    pub(crate) expiry: ExpiryFixtureState,
 }
 
 pub(crate) fn starting(at: At) -> ConsumerSettings {
@@ -171,6 +174,7 @@ impl ConsumerFixture {
             last_call: 0,
             responses: BTreeMap::new(),
             cost: ReadCostStats::default(),
+            expiry: ExpiryFixtureState::default(),
         };
         fixture.fail_over();
         fixture
@@ -271,6 +275,7 @@ impl ConsumerFixture {
                     ConsumerEffect::CancelReads(generation) => {
                         self.reads.retain(|read| read.generation != generation);
                     }
+                    ConsumerEffect::Expiry(effect) => self.expiry.take(effect),
                     ConsumerEffect::FilterNarrowed { queues, .. } => self.discarded_queues.push(queues),
                     ConsumerEffect::Checkpoint(checkpoint) => {
                         assert!(self.uncommitted.replace(checkpoint.clone()).is_none());
@@ -283,6 +288,9 @@ impl ConsumerFixture {
             let mut reads = self.reads.iter().enumerate();
             if let Some(checkpoint) = self.uncommitted.take_if(|_| self.commits) {
                 self.table.apply(&checkpoint.changes);
+                if let Some(record) = &checkpoint.expiry {
+                    self.commit_expiry(record);
+                }
                 self.core.control(self.now, ConsumersControl::Committed).unwrap();
             } else if let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.read(read)?))) {
                 if let ConsumerReadResult::Operations { operations, .. } = &found {
@@ -317,6 +325,7 @@ impl ConsumerFixture {
         let selected = indexes
             .take_while(|index| *index <= to.0)
             .map(|index| &self.log[usize::try_from(index).unwrap() - 1])
+            .filter(|operation| self.expiry.keeps(operation))
             .filter(|operation| read.selection.matches(&operation.subject));
         if let ConsumerReadPurpose::Count(_) = read.purpose {
             return Some(ConsumerReadResult::Count(selected.count() as u64));

@@ -44,7 +44,7 @@ const RECOUNT_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(in crate::runtime) struct ConsumerHistoryReader {
-    reader: Arc<OperationReader>,
+    pub(super) reader: Arc<OperationReader>,
     pub(super) members: PeerLogQueryClient,
     reads: Semaphore,
     counts: Semaphore,
@@ -239,7 +239,10 @@ impl ConsumerHistoryReader {
         Ok(ConsumerReadResult::Due { count, through })
     }
 
-    async fn count_without_tombstones(&self, range: SubjectFilteredLogRange) -> Result<u64, LogQueryError> {
+    pub(super) async fn count_without_tombstones(
+        &self,
+        range: SubjectFilteredLogRange,
+    ) -> Result<u64, LogQueryError> {
         let last_erasure = *self.erasures().borrow();
         let earlier = SubjectFilteredLogRange {
             to: range.to.min(last_erasure),
@@ -256,7 +259,7 @@ impl ConsumerHistoryReader {
         Ok(count + self.count_all(later).await?)
     }
 
-    async fn count_all(&self, mut range: SubjectFilteredLogRange) -> Result<u64, LogQueryError> {
+    pub(super) async fn count_all(&self, mut range: SubjectFilteredLogRange) -> Result<u64, LogQueryError> {
         let mut count = 0;
         while range.from <= range.to {
             let response = self

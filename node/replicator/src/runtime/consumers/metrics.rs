@@ -31,6 +31,8 @@ raftlog_metrics::declare! {
         pub(super) checkpoints: Counter = "raftlog_consumer_checkpoints",
         /// Reads for consumers that another member has answered, because this replicator lacks the operations
         pub(super) member_reads: Counter = "raftlog_consumer_member_reads",
+        /// Operations that the second age of `--expire` has taken before a consumer had finished them, once for each such consumer
+        pub(super) expired_unfinished: Counter = "raftlog_replicator_expired_unfinished_operations",
         /// Size of the operations that consumers have in memory
         pub(super) cached_bytes: Gauge = "raftlog_consumer_cached_bytes",
         /// Calls about consumers that wait for their answer, including pulls

@@ -6,6 +6,7 @@
 
 mod calls;
 mod events;
+mod expiry;
 mod history;
 mod members;
 mod metrics;

@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering;
 
 use raftlog_consumers::{
     ConsumerCallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
-    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, Request, Response,
+    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ExpiryEffect, ExpiryQueryId,
+    ExpiryQueryResult, Request, Response,
 };
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{ConsumersControl, ReplicatorProgress};
+use raftlog_replicate_log::{ConsumersControl, FromReplicator, ReplicatorProgress};
 use raftlog_time::MonotonicTime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
@@ -42,6 +43,8 @@ pub(super) struct ConsumerTask {
     /// The tasks that carry out the reads.
     reading: JoinSet<(ConsumerReadId, ConsumerReadResult)>,
     last_read: u64,
+    /// The task that carries out the latest query of expiry.
+    expiry_query: JoinSet<(ExpiryQueryId, ExpiryQueryResult)>,
     /// A part of the next table was invalid, so no epoch must begin from the other parts.
     is_table_invalid: bool,
     /// An invalid table was reported, and no epoch has begun since.
@@ -65,6 +68,7 @@ impl ConsumerTask {
             reads: BTreeMap::new(),
             reading: JoinSet::new(),
             last_read: 0,
+            expiry_query: JoinSet::new(),
             is_table_invalid: false,
             has_warned: false,
             stopped: None,
@@ -78,12 +82,15 @@ impl ConsumerTask {
     ) {
         let commit = self.shared.history.commits();
         let mut erasures = self.shared.history.erasures();
+        let mut cutoffs = self.shared.history.reader.log().cutoffs();
         let mut timer = pin!(sleep_until(Instant::now()));
         let mut deadline = MonotonicTime::NEVER;
         loop {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
                 Ok(()) = erasures.changed() => {}
+                Ok(()) = cutoffs.changed() => {}
+                Some(result) = self.expiry_query.join_next() => self.handle_expiry_result(result),
                 Some(event) = events.recv() => self.handle_event(event),
                 Some(result) = self.reading.join_next() => self.handle_read_result(result),
                 () = &mut timer, if deadline != MonotonicTime::NEVER => deadline = MonotonicTime::NEVER,
@@ -98,6 +105,8 @@ impl ConsumerTask {
             let now = clock::now();
             let commit = *commit.borrow();
             self.core.erasure_committed(*erasures.borrow_and_update());
+            let cutoffs = Arc::clone(&cutoffs.borrow_and_update());
+            self.core.cutoffs_committed(now, &cutoffs);
             for effect in self.core.poll(now, commit) {
                 self.run_effect(effect);
             }
@@ -221,6 +230,7 @@ impl ConsumerTask {
                 let task = self.reading.spawn(async move { (id, history.read(asked).await) });
                 self.reads.insert(id, (read, task));
             }
+            ConsumerEffect::Expiry(effect) => self.run_expiry_effect(effect),
             ConsumerEffect::CancelReads(generation) => self.abort_reads(generation, |_| true),
             ConsumerEffect::FilterNarrowed { consumer, queues } => warn!(
                 %consumer,
@@ -235,6 +245,54 @@ impl ConsumerTask {
                     self.shared.metrics.totals.checkpoints.inc();
                 }
             }
+        }
+    }
+
+    fn run_expiry_effect(&mut self, effect: ExpiryEffect) {
+        match effect {
+            ExpiryEffect::Query(id, query) => {
+                let history = Arc::clone(&self.shared.history);
+                self.expiry_query.abort_all();
+                self.expiry_query.spawn(async move {
+                    let result = history.run_expiry_query(query).await;
+                    (id, result.unwrap_or(ExpiryQueryResult::Failed))
+                });
+            }
+            ExpiryEffect::Respond(mut response) => {
+                let progress = Arc::clone(&self.shared.handle.status().expiry);
+                for status in &mut response.prefixes {
+                    status.freed_bytes = progress.freed_bytes(&status.prefix);
+                }
+                if let Some(stream) = &self.stream {
+                    // The node asks again if its queue is full.
+                    let _ = stream
+                        .messages
+                        .try_send(Ok(FromReplicator::Expiry(response).encode()));
+                }
+            }
+            ExpiryEffect::UnfinishedExpire {
+                consumer,
+                prefix,
+                operations,
+                through,
+            } => {
+                self.shared.metrics.totals.expired_unfinished.inc_by(operations);
+                warn!(
+                    %consumer,
+                    operations,
+                    "Node {}: the second age of the prefix {prefix:?} expires {operations} unfinished operations of consumer {consumer}, \
+                     through index {through}; see 'raftctl consumer show {consumer}' for why it is behind",
+                    self.node
+                );
+            }
+        }
+    }
+
+    fn handle_expiry_result(&mut self, result: Result<(ExpiryQueryId, ExpiryQueryResult), JoinError>) {
+        match result.map_err(JoinError::try_into_panic) {
+            Ok((id, found)) => self.core.expiry_query_completed(clock::now(), id, found),
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_aborted)) => {}
         }
     }
 

@@ -38,6 +38,7 @@ pub(super) async fn serve(
                 .collect(),
             first_index: found.first.0,
             searched_through: found.through.0,
+            expired_through: cutoffs_of(&subjects, handle),
         }),
         Err(SubjectLookupError::TimedOut) => {
             let message = format!(
@@ -48,4 +49,16 @@ pub(super) async fn serve(
         }
         Err(SubjectLookupError::Stopping) => Err(wire::stopping()),
     }
+}
+
+/// The cutoffs are read after the search, so that they cover every operation that it has passed over.
+fn cutoffs_of(subjects: &[(&str, OperationIndex)], handle: &ReplicatorCoreHandle) -> Vec<u64> {
+    let cutoffs = handle.cutoffs().borrow().clone();
+    if cutoffs.is_empty() {
+        return Vec::new();
+    }
+    subjects
+        .iter()
+        .map(|(subject, _)| cutoffs.of_subject(subject).0)
+        .collect()
 }

@@ -102,6 +102,9 @@ pub(in crate::runtime) fn consumer_rejected(
         ConsumerRejection::OutOfRange { first, .. } | ConsumerRejection::NotRetained(first) => {
             return no_longer_held(first.0, rejection.to_string());
         }
+        ConsumerRejection::Expired(cutoff) => {
+            return raftlog_proto::error::expired(cutoff.0, rejection.to_string());
+        }
         ConsumerRejection::NotLeading => Code::Unavailable,
         ConsumerRejection::LeadershipLost => Code::Aborted,
     };

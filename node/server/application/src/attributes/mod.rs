@@ -28,6 +28,11 @@ const STATE_MACHINE: &[u8] = b"state-machine";
 pub struct SubmitterIdentity(Option<Bytes>);
 
 impl SubmitterIdentity {
+    /// The submitter of the operations that a leader appends by itself.
+    pub(crate) fn member() -> Self {
+        Self::new(Bytes::from_static(b"member")).expect("the identity is valid")
+    }
+
     /// Checks that the identity is UTF-8 of at most [`SUBMITTER_BYTES_MAX`]. An empty identity is anonymous.
     pub fn new(identity: Bytes) -> Result<Self, LogDecodeError> {
         if identity.is_empty() {

@@ -16,7 +16,7 @@ impl RaftReplica {
     /// changes only by [`RaftReplica::append_checkpoint`] for the rest of the term.
     pub fn checkpoints_in(&self) -> Option<Term> {
         let term = self.executes_in()?;
-        let is_settled = !self.log().state().has_uncommitted_checkpoint();
+        let is_settled = !self.log().state().has_uncommitted_checkpoint() && !self.has_uncommitted_expiry();
         plant!(EpochBeginsEarly, let is_settled = true);
         (self.committed_feature_level() >= FeatureLevel::CONSUMERS && is_settled).then_some(term)
     }
@@ -25,8 +25,16 @@ impl RaftReplica {
     /// than operations of clients.
     pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<ReplicatedKvTableDelta>) -> bool {
         self.raft.expire(now);
-        if self.checkpoints_in().is_none() || self.pause_reason().is_some() || self.check_space(now).is_err()
-        {
+        self.check_space(now).is_ok() && self.append_checkpoint_for_expiry(now, changes)
+    }
+
+    /// Like [`RaftReplica::append_checkpoint`], but also if disks are full. The caller limits the use of the reserves.
+    pub fn append_checkpoint_for_expiry(
+        &mut self,
+        now: MonotonicTime,
+        changes: &Arc<ReplicatedKvTableDelta>,
+    ) -> bool {
+        if !self.is_ready_for_checkpoint(now) {
             return false;
         }
         assert!(
@@ -35,5 +43,10 @@ impl RaftReplica {
         );
         self.raft.append(Payload::ConsumerCheckpoint(Arc::clone(changes)));
         true
+    }
+
+    pub(super) fn is_ready_for_checkpoint(&mut self, now: MonotonicTime) -> bool {
+        self.raft.expire(now);
+        self.checkpoints_in().is_some() && self.pause_reason().is_none() && self.memory_left() > 0
     }
 }

@@ -52,8 +52,17 @@ enum LastSubjectChange {
     At(OperationIndex),
     /// There is none from this operation on, and earlier operations were dropped.
     Dropped(OperationIndex),
+    /// None is kept, but the condition reaches back before this cutoff.
+    Expired(OperationIndex),
     /// The table does not reach back that far, and no current lookup has the subject.
     Unknown,
+}
+
+impl CompletedSubjectLookup {
+    fn cutoff_of(&self, subject: &String) -> Option<OperationIndex> {
+        let at = self.subjects.binary_search(subject).ok()?;
+        self.found.expired_through.get(at).copied()
+    }
 }
 
 impl AppendConditionCheckState {
@@ -120,7 +129,11 @@ impl RaftReplica {
         let last = self.state().operation_index;
         let is_valid = |found: &SubjectLookupResponse| {
             found.last_indexes.len() == subjects.len()
-                && found.last_indexes.iter().all(|&index| index <= last)
+                && found
+                    .last_indexes
+                    .iter()
+                    .chain(&found.expired_through)
+                    .all(|&index| index <= last)
         };
         match found.filter(is_valid) {
             Some(found) => self.continue_request(
@@ -231,6 +244,16 @@ impl RaftReplica {
                 LastSubjectChange::Dropped(first_index) => {
                     verdict = verdict.map(|_| rejected(ProposalRejection::ConditionTooOld { first_index }));
                 }
+                LastSubjectChange::Expired(cutoff) => {
+                    let too_old = PermanentProposalRejection {
+                        rejection: ProposalRejection::ConditionExpired(cutoff),
+                        depends_on: self
+                            .subject_table()
+                            .map(SubjectLastIndexCache::last_expiry)
+                            .unwrap_or_default(),
+                    };
+                    verdict = verdict.map(|_| Some(too_old));
+                }
                 LastSubjectChange::Unknown => {
                     verdict = Err(ProposalRejection::NotAppended(
                         "the leader's replicator has not looked up the subject of a condition in time",
@@ -249,10 +272,32 @@ impl RaftReplica {
         let table = self
             .subject_table()
             .expect("a request with conditions has built the table");
+        let recent = table.cutoffs().of_subject(&condition.subject);
+        plant!(RecentSubjectsIgnoreCutoffs, let recent = OperationIndex(0));
+        let cutoff = searched
+            .and_then(|searched| searched.cutoff_of(&condition.subject))
+            .map_or(recent, |found| found.max(recent));
         // Operations without attributes have no subject.
         let since = condition
             .unchanged_since
+            .max(cutoff)
             .max(self.state().attributes_from.saturating_sub(1));
+        // A subject without a kept operation is new again.
+        let is_too_old = (OperationIndex(1)..cutoff).contains(&condition.unchanged_since);
+        plant!(ConditionPassesExpired, let is_too_old = false);
+        match self.last_change_since(since, condition, table, searched) {
+            LastSubjectChange::None if is_too_old => LastSubjectChange::Expired(cutoff),
+            change => change,
+        }
+    }
+
+    fn last_change_since(
+        &self,
+        since: OperationIndex,
+        condition: &AppendCondition,
+        table: &SubjectLastIndexCache,
+        searched: Option<&CompletedSubjectLookup>,
+    ) -> LastSubjectChange {
         if let Some(last) = table.last(&condition.subject) {
             plant!(ConditionOnCommitted if last > self.log().committed_operations(), return LastSubjectChange::None);
             return if last > since {

@@ -1,7 +1,7 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
 //! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `ticks`, `outputs`,
-//! `execution_mark`, `archivers` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
+//! `execution_mark`, `archivers`, `expiry` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
 
 mod admission;
 mod archivers;
@@ -10,6 +10,7 @@ mod conditions;
 mod duplicates;
 mod events;
 mod execution_mark;
+mod expiry;
 mod outputs;
 mod ticks;
 mod waiting;
@@ -19,7 +20,7 @@ use std::ops::Deref;
 
 use raftlog_planted::plant;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::{MemberId, Term};
+use raftlog_raft::ids::{LogIndex, MemberId, Term};
 use raftlog_raft::log::RaftLogState as _;
 use raftlog_raft::{Raft, RaftApplication, RaftConfig};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -34,6 +35,7 @@ use crate::replicated_state::ReplicatedState;
 use archivers::ArchiverCallState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
+pub use expiry::expire_operation;
 use ticks::StateMachineTimerState;
 pub use ticks::{StateMachineWakeOutcome, TICK_SUBJECT};
 use waiting::PendingProposalResponses;
@@ -71,6 +73,8 @@ pub struct ConsensusCallbacks {
     /// This and `conditions` are empty unless this member leads.
     waiting: PendingProposalResponses,
     conditions: AppendConditionCheckState,
+    /// The last `$expire` operation that this leader has appended in its term.
+    last_expiry: LogIndex,
 }
 
 impl RaftApplication for ConsensusCallbacks {
@@ -93,6 +97,7 @@ impl RaftApplication for ConsensusCallbacks {
     }
 
     fn stepped_down(&mut self, effects: &mut Vec<ReplicaEffect>) {
+        self.last_expiry = LogIndex(0);
         let undecided = std::mem::take(&mut self.conditions).into_waiting();
         std::mem::take(&mut self.waiting).abandon(undecided, effects);
     }

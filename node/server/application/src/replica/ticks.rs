@@ -82,6 +82,5 @@ fn tick(time: UnixMicros) -> Submission {
     let envelope = EncodedSubjectAndHeaders::new(TICK_SUBJECT, []).expect("the subject is valid");
     let operations = SubmissionOperations::new(&[(envelope, Bytes::from_static(b"tick"))])
         .expect("the operation is valid");
-    let submitter = SubmitterIdentity::new(Bytes::from_static(b"member")).expect("the identity is valid");
-    Submission::new(operations, submitter, time)
+    Submission::new(operations, SubmitterIdentity::member(), time)
 }

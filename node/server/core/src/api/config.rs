@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftlog_application::session::SESSIONS_MAX;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_replicate_log::expiry::ExpiryRules;
 
 /// The settings of a node, which stay the same while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,10 +39,21 @@ pub struct NodeConfig {
     pub bootstrap_wait: Duration,
     /// The node keeps its whole log on disk, and accepts no snapshot that would leave a gap in it.
     pub retain_all: bool,
+    /// The operations that expire while this node leads.
+    pub expiry: ExpiryPolicy,
     /// Limits on the data that the node keeps in memory and sends.
     pub limits: NodeLimits,
     /// When the node takes snapshots.
     pub snapshots: SnapshotPolicy,
+}
+
+/// The values of `--expire` and `--expire-grace`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ExpiryPolicy {
+    /// The rules.
+    pub rules: ExpiryRules,
+    /// No cutoff moves for this long after the announcement of its rule, the start of the node, or a jump of the log time.
+    pub grace: Duration,
 }
 
 /// When a node takes a snapshot: as soon as one of the two limits is reached.

@@ -1,6 +1,7 @@
 //! The inputs and outputs of a [`super::NodeCore`], its settings and its status.
 
 mod config;
+mod event_store;
 mod history;
 mod install_snapshot;
 mod response;
@@ -35,7 +36,8 @@ pub use raftlog_replicate_log::{
     QueryRejectionKind, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, SnapshotChunk,
 };
 
-pub use config::{NodeConfig, NodeLimits, SnapshotPolicy};
+pub use config::{ExpiryPolicy, NodeConfig, NodeLimits, SnapshotPolicy};
+pub use event_store::EventStoreObstacle;
 pub use history::{HistoryCopyRequest, HistoryOffer, HistoryState};
 pub use install_snapshot::{
     InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, SnapshotId, SnapshotPart,

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use raftlog_application::feature_gate::{ArchiverCall, FeatureGateBlocker};
 use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_proto::v1::ExecutorStatus;
+use raftlog_proto::v1::{ExecutorStatus, ExpiryStatus};
 use raftlog_raft::ReadIndexCounts;
 use raftlog_raft::effect::ElectionCause;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 
-use super::{HistoryState, LeaderInfo, OperationPosition, ReplicatorProgress};
+use super::{EventStoreObstacle, HistoryState, LeaderInfo, OperationPosition, ReplicatorProgress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -170,6 +170,10 @@ pub struct NodeCoreStatus {
     pub outputs: u64,
     /// How far the time of this leader's next operation is ahead of the members' wall clocks, in microseconds.
     pub log_time_offset_micros: Option<i64>,
+    /// Why the cluster is no event store. Only a leader knows about other members.
+    pub event_store_obstacle: Option<EventStoreObstacle>,
+    /// The rules of expiry, and on a leader their state; `None` without rules and cutoffs.
+    pub expiry: Option<Box<ExpiryStatus>>,
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<MembershipConfig>,
     /// The cluster that this cluster was recovered from, if any.

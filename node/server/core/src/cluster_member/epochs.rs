@@ -13,13 +13,17 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_application::RaftReplica;
+use raftlog_application::entry::SubmissionOperations;
 use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::{CHANGES_BYTES_MAX, KvTableCursor, ReplicatedKvTableDelta};
+use raftlog_proto::v1::ExpiryReviewResponse;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
+use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::MonotonicTime;
 
+use super::expiry::{ExpiryReviewExchange, ExpirySupervisor};
 use crate::api::{ConsumerCheckpointCounts, NodeOutput, ToReplicator};
 
 /// While there are consumers, the replicator is sent the log time at this interval. That needs no deadline, because a leader wakes up for
@@ -65,6 +69,7 @@ struct ActiveConsumerEpoch {
     next_delay_check: MonotonicTime,
     /// A consumer had a delay at the last check.
     has_delays: bool,
+    expiry_reviews: ExpiryReviewExchange,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +90,10 @@ enum UnconfirmedConsumerCheckpoint {
     Held(Arc<ReplicatedKvTableDelta>),
     /// The checkpoint is in the log, or it is an empty last checkpoint, which needs no entry.
     Appended,
+    /// It is an `$expire` operation that waits until it may be appended.
+    HeldExpiry(Arc<ExpiryRecord>, SubmissionOperations),
+    /// That operation is in the log, or was discarded.
+    DecidedExpiry,
 }
 
 fn send(control: ConsumersControl, outputs: &mut Vec<NodeOutput>) {
@@ -131,11 +140,30 @@ impl ConsumerEpochManager {
         self.is_part_queued = false;
     }
 
-    /// When a consumer with a delay needs the next report of the log time.
+    /// When a consumer with a delay needs the next report of the log time, or expiry the next review.
     pub(super) fn deadline(&self) -> MonotonicTime {
+        let review = self
+            .expiry_reviews()
+            .and_then(|reviews| reviews.next_request)
+            .unwrap_or(MonotonicTime::NEVER);
         match &self.state {
-            ConsumerEpochState::Active(epoch) if epoch.has_delays => epoch.next_delay_check,
-            _ => MonotonicTime::NEVER,
+            ConsumerEpochState::Active(epoch) if epoch.has_delays => epoch.next_delay_check.min(review),
+            _ => review,
+        }
+    }
+
+    pub(super) fn expiry_reviews(&self) -> Option<&ExpiryReviewExchange> {
+        match &self.state {
+            ConsumerEpochState::Active(epoch) => Some(&epoch.expiry_reviews),
+            _ => None,
+        }
+    }
+
+    pub(super) fn expiry_reviewed(&mut self, response: ExpiryReviewResponse, supervisor: &ExpirySupervisor) {
+        if let ConsumerEpochState::Active(epoch) = &mut self.state
+            && response.epoch == self.number
+        {
+            epoch.expiry_reviews.responded(response.prefixes, supervisor);
         }
     }
 
@@ -176,6 +204,7 @@ impl ConsumerEpochManager {
             epoch: number,
             changes,
             is_last,
+            expiry,
         } = checkpoint;
         ensure!(
             number <= self.number,
@@ -203,7 +232,14 @@ impl ConsumerEpochManager {
             }
             (_, false) => {}
         }
-        epoch.unconfirmed = Some(if is_last && changes.0.is_empty() {
+        epoch.unconfirmed = Some(if let Some(record) = expiry {
+            ensure!(
+                changes.0.is_empty() && record.cutoffs.highest() <= raft.log().committed_operations(),
+                "the replicator proposes cutoffs together with changes, or beyond the commit index"
+            );
+            let operation = SubmissionOperations::new(&[expire_operation(&record)])?;
+            UnconfirmedConsumerCheckpoint::HeldExpiry(record, operation)
+        } else if is_last && changes.0.is_empty() {
             UnconfirmedConsumerCheckpoint::Appended
         } else if raft.log().replicated_state().accepts(&changes) {
             UnconfirmedConsumerCheckpoint::Held(changes)
@@ -234,8 +270,12 @@ impl ConsumerEpochManager {
             return false;
         };
         let is_unstored = match epoch.unconfirmed {
-            Some(UnconfirmedConsumerCheckpoint::Held(_)) => true,
-            Some(UnconfirmedConsumerCheckpoint::Appended) => stores_leases(raft),
+            Some(UnconfirmedConsumerCheckpoint::Held(_) | UnconfirmedConsumerCheckpoint::HeldExpiry(..)) => {
+                true
+            }
+            Some(UnconfirmedConsumerCheckpoint::Appended | UnconfirmedConsumerCheckpoint::DecidedExpiry) => {
+                stores_leases(raft)
+            }
             None => false,
         };
         match epoch.phase {
@@ -274,12 +314,13 @@ impl ConsumerEpochManager {
     }
 
     /// Continues the exchange with a replicator that is being fed. `has_space` is false if the own log or disk is nearly full. Returns
-    /// whether a checkpoint was appended.
+    /// whether a checkpoint was appended, or there is more to do for another reason.
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
         raft: &mut RaftReplica,
         has_space: bool,
+        expiry: &mut ExpirySupervisor,
         outputs: &mut Vec<NodeOutput>,
     ) -> bool {
         if let ConsumerEpochState::Loading(term, _)
@@ -289,7 +330,7 @@ impl ConsumerEpochManager {
             self.end(outputs);
         }
         if !self.is_closing(raft) {
-            self.load(now, raft, outputs);
+            self.load(now, raft, expiry, outputs);
         }
         let ConsumerEpochState::Active(epoch) = &mut self.state else {
             return false;
@@ -302,8 +343,11 @@ impl ConsumerEpochManager {
         }
         match &epoch.unconfirmed {
             Some(UnconfirmedConsumerCheckpoint::Held(changes))
-                if !is_full && raft.append_checkpoint(now, changes) =>
+                if (!is_full && raft.append_checkpoint(now, changes))
+                    || (expiry.takes_checkpoints_when_full()
+                        && raft.append_checkpoint_for_expiry(now, changes)) =>
             {
+                expiry.note_appended(changes.bytes());
                 self.counts.appended += 1;
                 self.counts.bytes += changes.bytes() as u64;
                 epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::Appended);
@@ -317,13 +361,37 @@ impl ConsumerEpochManager {
                 epoch.unconfirmed = None;
                 send(ConsumersControl::Committed, outputs);
             }
+            Some(UnconfirmedConsumerCheckpoint::HeldExpiry(..)) if expiry.is_blocked() => {
+                epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::DecidedExpiry);
+                return true;
+            }
+            Some(UnconfirmedConsumerCheckpoint::HeldExpiry(record, operation))
+                if raft.append_expiry(now, operation) =>
+            {
+                expiry.note_appended(operation.as_bytes().len());
+                outputs.extend(expiry.announcements(record, raft));
+                epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::DecidedExpiry);
+                return true;
+            }
+            Some(UnconfirmedConsumerCheckpoint::DecidedExpiry) if !raft.has_uncommitted_expiry() => {
+                epoch.unconfirmed = None;
+                epoch.expiry_reviews.next_request = None;
+                send(ConsumersControl::Committed, outputs);
+            }
             _ => {}
         }
+        epoch.expiry_reviews.request_if_due(now, expiry, raft, outputs);
         false
     }
 
     /// Sends the next part of the table, and begins the epoch after the last.
-    fn load(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<NodeOutput>) {
+    fn load(
+        &mut self,
+        now: MonotonicTime,
+        raft: &mut RaftReplica,
+        expiry: &mut ExpirySupervisor,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         let mut cursor = match &self.state {
             ConsumerEpochState::Ended => KvTableCursor::default(),
             ConsumerEpochState::Loading(_, cursor) => cursor.clone(),
@@ -351,8 +419,10 @@ impl ConsumerEpochManager {
                 gate: FeatureGate::Closed,
                 next_delay_check: now,
                 has_delays: false,
+                expiry_reviews: ExpiryReviewExchange::default(),
             };
             epoch.send_time_if_due(now, raft, outputs);
+            epoch.expiry_reviews.request_if_due(now, expiry, raft, outputs);
             self.state = ConsumerEpochState::Active(epoch);
             send(ConsumersControl::Begin(self.number), outputs);
         }

@@ -6,6 +6,7 @@ mod epochs;
 mod erasure;
 mod execution_health;
 mod execution_mark;
+mod expiry;
 mod handover;
 mod history;
 mod log_retention;
@@ -45,6 +46,7 @@ use super::notice::NodeDiagnosticNotice;
 use super::snapshot::builder::SnapshotBuilder;
 use super::store::{FULL_DISK_RETRY_INTERVAL, NodeStorage};
 use catching_up::FollowerCatchUpTracker;
+pub(super) use expiry::ExpirySupervisor;
 pub use handover::HANDOVER_WAIT_MAX;
 use handover::PendingLeaderTransfer;
 use log_retention::LogRetention;
@@ -73,6 +75,7 @@ pub(super) struct JoinedNodeCore {
     history: HistoryState,
     /// The node is removing the data of the erasures up to this index.
     erasing: Option<OperationIndex>,
+    expiry: ExpirySupervisor,
     /// When writes to a full disk are tried again.
     retry_full_disk: MonotonicTime,
 }
@@ -91,6 +94,7 @@ pub(super) struct MemberInitialState {
     pub(super) log_budget: LogSizeBudget,
     pub(super) log_size: LogSizeEstimator,
     pub(super) snapshot_builder: SnapshotBuilder,
+    pub(super) expiry: ExpirySupervisor,
 }
 
 impl JoinedNodeCore {
@@ -104,6 +108,7 @@ impl JoinedNodeCore {
             log_budget,
             log_size,
             snapshot_builder,
+            expiry,
         } = parts;
         let mut replicator = ReplicatorConnectionState::new(cluster);
         // A member that formed the cluster has its own snapshots, or that of a restore.
@@ -123,6 +128,7 @@ impl JoinedNodeCore {
             queries: StateMachineQueryTracker::default(),
             history: HistoryState::NotKept,
             erasing: None,
+            expiry,
             retry_full_disk: MonotonicTime::NEVER,
             raft,
         }
@@ -316,6 +322,7 @@ impl JoinedNodeCore {
         self.retain_history(store);
         self.erase_when_due(store, outputs);
         self.observe_history(store, outputs);
+        self.supervise_expiry(now);
         // Consumers come after the compaction, which may have freed space for a checkpoint.
         while self.poll_consumers(now, outputs) {
             while self.flush_once(now, store, outputs)? {}

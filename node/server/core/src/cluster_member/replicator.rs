@@ -256,6 +256,9 @@ impl JoinedNodeCore {
                     self.close_stream(why.to_string(), store, outputs);
                 }
             }
+            FromReplicator::Expiry(response) => {
+                self.replicator.epochs.expiry_reviewed(response, &self.expiry)
+            }
             FromReplicator::Outputs(emitted) => self.replicator.output_fetcher.received(emitted),
             // The runtime passes results directly to the clients that wait for them.
             FromReplicator::Results(_) => {}
@@ -360,7 +363,7 @@ impl JoinedNodeCore {
             return self.poll_handover(now, outputs);
         }
         let has_space = self.log_retention.has_space_for_checkpoints();
-        let has_appended = epochs.poll(now, &mut self.raft, has_space, outputs);
+        let has_appended = epochs.poll(now, &mut self.raft, has_space, &mut self.expiry, outputs);
         let is_leaving = self.handover.is_some() || self.raft.is_transferring();
         let has_ended = !is_leaving && epochs.end_after_failed_transfer(&self.raft, outputs);
         self.poll_handover(now, outputs) || has_appended || has_ended

@@ -8,9 +8,9 @@ use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;
 use crate::api::{
-    AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
-    MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary, SessionStats,
-    SnapshotFailure,
+    AppendConditionStats, ConsumerTableStats, DiskProblems, EventStoreObstacle, IdempotencyKeyStats,
+    LogRetentionStatus, MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary,
+    SessionStats, SnapshotFailure,
 };
 use crate::store::NodeStorage;
 
@@ -84,6 +84,8 @@ impl JoinedNodeCore {
         status.ticks = raft.ticks_appended();
         status.outputs = log.replicated_state().outputs;
         status.log_time_offset_micros = raft.log_time_offset(now);
+        status.event_store_obstacle = self.event_store_obstacle(now);
+        status.expiry = self.expiry_status(now).map(Box::new);
         status.leader = self.raft.known_leader();
         status.execution_mark = raft.execution_mark();
         status.persisted_index = log.operation_index_at(raft.persisted_index());
@@ -196,6 +198,15 @@ impl JoinedNodeCore {
         self.replicator.feed.waits_for().map(|index| {
             format!("its replicator has committed operations up to index {index}, but this node's log ends at index {held}")
         })
+    }
+
+    pub(super) fn event_store_obstacle(&self, now: MonotonicTime) -> Option<EventStoreObstacle> {
+        let config = self.raft.config();
+        if !config.retain_all {
+            return Some(EventStoreObstacle::DropsOperations(config.node));
+        }
+        let replicator = self.replicator.machine.replicator_status(&self.replicator.feed);
+        EventStoreObstacle::find(config.node, &replicator, &self.member_progress(now))
     }
 
     fn member_progress(&self, now: MonotonicTime) -> Vec<MemberProgress> {

@@ -43,6 +43,7 @@ pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedKvTableDelta>) -> Fr
         epoch,
         changes,
         is_last: false,
+        expiry: None,
     })
 }
 
@@ -51,6 +52,7 @@ pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedKvTableDelta>) 
         epoch,
         changes,
         is_last: true,
+        expiry: None,
     })
 }
 

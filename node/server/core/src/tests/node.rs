@@ -62,6 +62,7 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         limits: NodeLimits::default(),
         feature_level_delay: Duration::ZERO,
         bootstrap_wait: Duration::ZERO,
+        expiry: crate::ExpiryPolicy::default(),
         retain_all: false,
     }
 }

@@ -1,6 +1,6 @@
 //! The conditions that a cluster has to meet before it erases. Each rejection says how to get there.
 
-use raftlog_core::NodeCoreStatus;
+use raftlog_core::{EventStoreObstacle, NodeCoreStatus};
 use raftlog_proto::{error, reason};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_replicate_log::erasure::PENDING_MAX;
@@ -29,45 +29,22 @@ pub(super) fn check_level(leader: &NodeCoreStatus) -> Result<(), tonic::Status> 
     ))
 }
 
-/// A member that has never responded to this leader does not block an erasure. It applies the erasure when it returns.
 pub(super) fn check_cluster(leader: &NodeCoreStatus) -> Result<(), tonic::Status> {
-    let followers = || leader.progress.iter().filter(|member| member.supports.is_some());
-    let replicator = &leader.replicator;
-    let drops = !leader.retention.retain_all || replicator.connected && !replicator.retain_all;
-    let dropping = followers()
-        .find(|member| !member.retain_all)
-        .map(|member| member.node);
-    if let Some(node) = drops.then_some(leader.node).or(dropping) {
-        return Err(not_applicable(format!(
-            "erasure needs --retain-all, which member {node} lacks: give it to every node and replicator, or set \
-             spec.replicator.retention.all on Kubernetes"
-        )));
-    }
-    let executes = replicator
-        .executor
-        .as_ref()
-        .is_some_and(|executor| executor.kind != "none");
-    let executing = followers()
-        .find(|member| member.has_executor)
-        .map(|member| member.node);
-    if let Some(node) = executes.then_some(leader.node).or(executing) {
-        return Err(not_applicable(format!(
-            "the replicator of node {node} has an executor, which may keep data that no erasure reaches: start every replicator with \
-             --executor none, and use consumers instead; or erase by a restore, as docs/operating/erasure.md says"
-        )));
+    if let Some(obstacle) = leader.event_store_obstacle {
+        let message = obstacle.message("erasure");
+        return Err(match obstacle {
+            EventStoreObstacle::DropsOperations(_) => not_applicable(message),
+            EventStoreObstacle::HasExecutor(_) => not_applicable(format!(
+                "{message}; or erase by a restore, as docs/operating/erasure.md says"
+            )),
+            EventStoreObstacle::NotReported(_) => {
+                check_level(leader)?;
+                error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
+            }
+        });
     }
     check_level(leader)?;
-    let Some(kept) = replicator
-        .progress
-        .history
-        .filter(|_| replicator.connected && replicator.executor.is_some())
-    else {
-        let message = format!(
-            "the replicator of the leader, node {}, is not ready: try again",
-            leader.node
-        );
-        return Err(error::status(Code::Unavailable, reason::NO_REPLICATOR, message));
-    };
+    let kept = leader.replicator.progress.history.unwrap_or_default();
     if kept.erasure.pending >= PENDING_MAX {
         let message = format!(
             "{PENDING_MAX} erasures are not carried out yet: try again after 'raftctl erase status --wait'"

@@ -3,6 +3,8 @@
 //!
 //! A consumer reads the `$erase` operations itself, and stores the index of the last that it has applied. So the next leader continues
 //! there, and each node can tell when its table has no such errors any more.
+//!
+//! Reads omit expired operations too, so a cutoff that has passed unfinished operations is applied in the same way.
 
 use std::sync::Arc;
 
@@ -145,6 +147,43 @@ impl<'a> ConsumerErasureHandler<'a> {
             // Only an active consumer reads for its queues, and so finds that they are empty.
             self.schedule.activate(now, self.backlog);
         }
+    }
+
+    /// Counts the operations of a prefix as done, up to its cutoff. Running leases go on.
+    pub(crate) fn apply_cutoff(
+        &mut self,
+        now: MonotonicTime,
+        prefix: &str,
+        cutoff: OperationIndex,
+        context: &mut ConsumerContext,
+    ) {
+        self.forget_operations(context);
+        let order = self.settings.order;
+        let prefix = self.settings.queue_of(prefix);
+        let queues = &self.backlog.queues;
+        let dormant = queues
+            .dormant
+            .between(OperationIndex(0), cutoff)
+            .filter(|row| row.subject().starts_with(prefix));
+        let affected = queues.select_with(dormant, |subject, queue| {
+            queue.next <= cutoff && subject.starts_with(prefix)
+        });
+        for subject in affected {
+            let ready = self.backlog.queues.next_turn();
+            self.backlog.queues.edit(&subject, |queue| {
+                queue.depth.is_tracked = false;
+                if order == DeliveryOrder::Log {
+                    queue.is_unchecked = true;
+                } else if queue.is_leased() {
+                    self.erasures.note_erased_lease(Arc::clone(&subject));
+                } else {
+                    restart_queue(queue, ready);
+                    queue.skip_through(cutoff.min(queue.last));
+                }
+            });
+            self.schedule.activate(now, self.backlog);
+        }
+        self.pending.tracked_depths_changed();
     }
 
     /// An error may quote any operation of a lease that has ended, and not only the first. The queue keeps its failures.

@@ -81,6 +81,19 @@ impl ConsumerCheckpointTracker {
         tracker
     }
 
+    pub(crate) fn stored(&self) -> Option<&StoredConsumer> {
+        self.stored.as_ref()
+    }
+
+    /// The dormant rows that the table may still have, although their queues have moved on.
+    pub(crate) fn outdated_rows<'a>(
+        &'a self,
+        backlog: &'a DeliveryBacklog,
+    ) -> impl Iterator<Item = &'a OutdatedDormantRows> {
+        let of_round = self.round.iter().map(|round| &round.outdated);
+        of_round.chain([backlog.queues.dormant.outdated()])
+    }
+
     pub(crate) fn stored_at(&self) -> MonotonicTime {
         self.stored_at
     }

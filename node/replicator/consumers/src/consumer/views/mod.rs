@@ -3,3 +3,4 @@
 pub(crate) mod status;
 pub(crate) mod stored;
 pub(crate) mod subject;
+pub(crate) mod unfinished;

@@ -1,0 +1,165 @@
+//! The operations within a prefix that a consumer has not finished, which expiry has to keep.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use raftlog_planted::plant;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
+
+use crate::consumer::Consumer;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
+use crate::filter;
+use crate::read::SubjectSelection;
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+
+/// The indexes up to which a consumer needs no operation of a prefix. They are the maximum if its filter does not overlap the prefix.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FinishedBounds {
+    /// By its state in memory.
+    pub(crate) present: OperationIndex,
+    /// By its state after the checkpoints so far, from which the next leader would begin.
+    stored: OperationIndex,
+}
+
+impl FinishedBounds {
+    pub(crate) fn lower(self) -> OperationIndex {
+        plant!(CutoffPassesStoredState, return self.present);
+        self.present.min(self.stored)
+    }
+}
+
+pub(crate) struct UnfinishedOperationsView<'a> {
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a DeliveryBacklog,
+    checkpoints: &'a ConsumerCheckpointTracker,
+}
+
+impl<'a> UnfinishedOperationsView<'a> {
+    pub(crate) fn of(consumer: &'a Consumer) -> Self {
+        Self {
+            settings: &consumer.settings,
+            backlog: &consumer.backlog,
+            checkpoints: &consumer.checkpoints,
+        }
+    }
+
+    pub(crate) fn bounds(&self, prefix: &str) -> FinishedBounds {
+        FinishedBounds {
+            present: self.present_bound(prefix),
+            stored: self.stored_bound(prefix),
+        }
+    }
+
+    pub(crate) fn present_bound(&self, prefix: &str) -> OperationIndex {
+        let dormant = &self.backlog.queues.dormant;
+        let oldest = dormant.classes().keys().filter_map(|class| {
+            dormant
+                .members_from(*class, OperationIndex(0))
+                .find(|row| row.subject().starts_with(self.settings.queue_of(prefix)))
+        });
+        let active = self.active_queues(prefix).map(|(_, next)| next);
+        bound(
+            self.settings,
+            prefix,
+            self.backlog.position(),
+            active.chain(oldest.map(|row| row.next)),
+        )
+    }
+
+    /// Leaves out the dormant rows that are stored as they are now. While a command is uncommitted, the table may have a lower bound than
+    /// both states. No cutoff is proposed meanwhile.
+    fn stored_bound(&self, prefix: &str) -> OperationIndex {
+        let Some(stored) = self.checkpoints.stored() else {
+            return OperationIndex::MAX;
+        };
+        let queue_prefix = stored.settings.queue_of(prefix);
+        let active = with_prefix(&stored.rows, queue_prefix).map(|(_, row)| row.next);
+        let outdated = self
+            .checkpoints
+            .outdated_rows(self.backlog)
+            .flat_map(|rows| with_prefix(rows, queue_prefix));
+        bound(
+            &stored.settings,
+            prefix,
+            stored.position,
+            active.chain(outdated.map(|(_, next)| *next)),
+        )
+    }
+
+    /// The subject and the next index of each active queue that may have operations of the prefix.
+    fn active_queues(&self, prefix: &str) -> impl Iterator<Item = (&str, OperationIndex)> {
+        with_prefix(self.backlog.queues.all(), self.settings.queue_of(prefix))
+            .filter(|(_, queue)| queue.next <= queue.last)
+            .map(|(subject, queue)| (subject, queue.next))
+    }
+
+    /// Ranges that together have the unfinished operations of the prefix after `after`, up to `through`.
+    pub(crate) fn ranges(
+        &self,
+        prefix: &str,
+        after: OperationIndex,
+        through: OperationIndex,
+    ) -> impl Iterator<Item = SubjectFilteredLogRange> {
+        let position = self.backlog.position();
+        let shared = filter::within(&self.settings.filter, prefix)
+            .map(|shared| SubjectSelection::Filter(Arc::new(shared)));
+        let unpassed = shared.clone().map(|selection| SubjectFilteredLogRange {
+            selection,
+            from: position.max(after) + 1,
+            to: through,
+        });
+        let dormant = self
+            .backlog
+            .queues
+            .dormant
+            .between(OperationIndex(0), through)
+            .map(|row| (row.subject(), row.next));
+        let dormant = dormant.filter(move |(subject, _)| subject.starts_with(self.settings.queue_of(prefix)));
+        let queues = self
+            .active_queues(prefix)
+            .filter(move |(_, next)| *next <= through)
+            .chain(dormant);
+        let queued = queues.filter_map(move |(subject, next)| {
+            let selection = match self.settings.order {
+                DeliveryOrder::Subject => SubjectSelection::Subject(subject.into()),
+                DeliveryOrder::Log => shared.clone()?,
+            };
+            Some(SubjectFilteredLogRange {
+                selection,
+                from: next.max(after + 1),
+                to: through.min(position),
+            })
+        });
+        unpassed
+            .into_iter()
+            .chain(queued)
+            .filter(|range| range.from <= range.to)
+    }
+}
+
+fn bound(
+    settings: &ValidatedConsumerSettings,
+    prefix: &str,
+    position: OperationIndex,
+    rows: impl Iterator<Item = OperationIndex>,
+) -> OperationIndex {
+    if filter::within(&settings.filter, prefix).is_none() {
+        return OperationIndex::MAX;
+    }
+    plant!(CutoffPassesOpenQueue, return position);
+    rows.map(|next| next.saturating_sub(1)).fold(position, Ord::min)
+}
+
+fn with_prefix<'a, K: Borrow<str> + Ord, T>(
+    rows: &'a BTreeMap<K, T>,
+    prefix: &str,
+) -> impl Iterator<Item = (&'a str, &'a T)> {
+    let later = rows.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+    later
+        .map(|(subject, row)| (K::borrow(subject), row))
+        .take_while(move |(subject, _)| subject.starts_with(prefix))
+}

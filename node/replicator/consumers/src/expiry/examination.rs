@@ -1,0 +1,302 @@
+//! The examination of one rule: a sequence of queries that finds its next cutoff, the consumer that holds it back, and the operations that
+//! expire next. Consumers go on meanwhile, so the cutoff is [checked again](CutoffAdvance::is_still_safe) when it is proposed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_planted::plant;
+use raftlog_proto::v1;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::{ExpiryReviewRequest, ExpiryRule};
+use raftlog_time::UnixMicros;
+
+use super::query::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
+use crate::consumer::Consumer;
+use crate::consumer::views::unfinished::{FinishedBounds, UnfinishedOperationsView};
+use crate::settings::milliseconds;
+
+pub(super) type ConsumersByName = BTreeMap<Arc<str>, Consumer>;
+
+/// The operations of this many queues of a consumer are counted in the log. Each further queue counts as one operation.
+const COUNTED_RANGES_MAX: usize = 10_000;
+
+/// When the cutoff of a rule may move, in log time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CutoffSchedule {
+    /// The end of the grace period.
+    pub(super) acts_at: UnixMicros,
+    /// The earliest time of the next move. It is not before `acts_at`.
+    pub(super) moves_at: UnixMicros,
+    /// The time between two moves.
+    pub(super) pace: Duration,
+}
+
+/// A higher cutoff for a prefix.
+#[derive(Debug)]
+pub(super) struct CutoffAdvance {
+    pub(super) prefix: String,
+    pub(super) cutoff: OperationIndex,
+    /// The number of operations that it adds.
+    pub(super) operations: u64,
+    /// How many of them each consumer has not finished.
+    pub(super) unfinished: Vec<(Arc<str>, u64)>,
+    /// The consumers at the beginning of the examination.
+    bounds: BTreeMap<Arc<str>, FinishedBounds>,
+}
+
+/// The findings of an examination for the status.
+#[derive(Debug, Default)]
+pub(super) struct ExpiryOutlook {
+    pub(super) next_time: UnixMicros,
+    pub(super) next_operations: Option<u64>,
+    pub(super) hold: Option<v1::ExpiryHold>,
+}
+
+/// The operations that the query in progress is about.
+#[derive(Debug)]
+enum ExaminationStage {
+    /// Those that all consumers have finished.
+    Finished,
+    /// The first that a consumer may still need.
+    Held,
+    /// Those that have reached the second age.
+    Overdue,
+    /// Those of the overdue ones that these consumers have not finished. Each has a number of queues that the query leaves out.
+    Unfinished(KeptOperationSpan, Vec<(Arc<str>, u64)>),
+    /// Those that expire at the next move.
+    Upcoming,
+}
+
+#[derive(Debug)]
+pub(super) struct RuleExamination {
+    pub(super) rule: ExpiryRule,
+    request: Arc<ExpiryReviewRequest>,
+    schedule: CutoffSchedule,
+    stage: ExaminationStage,
+    pub(super) advance: CutoffAdvance,
+    pub(super) outlook: ExpiryOutlook,
+}
+
+impl CutoffAdvance {
+    /// Whether no consumer has come to need an operation up to the cutoff since the examination began.
+    pub(super) fn is_still_safe(&self, consumers: &ConsumersByName) -> bool {
+        plant!(CutoffNotCheckedAgain, return true);
+        consumers.iter().all(|(name, consumer)| {
+            let before = self
+                .bounds
+                .get(name)
+                .map_or(OperationIndex::MAX, |bounds| bounds.lower());
+            UnfinishedOperationsView::of(consumer)
+                .bounds(&self.prefix)
+                .lower()
+                >= before.min(self.cutoff)
+        })
+    }
+}
+
+impl RuleExamination {
+    /// Also returns the first query.
+    pub(super) fn begin(
+        rule: &ExpiryRule,
+        cutoff: OperationIndex,
+        schedule: CutoffSchedule,
+        request: &Arc<ExpiryReviewRequest>,
+        consumers: &ConsumersByName,
+    ) -> (Self, ExpiryQuery) {
+        let bounds = consumers.iter().map(|(name, consumer)| {
+            (
+                Arc::clone(name),
+                UnfinishedOperationsView::of(consumer).bounds(rule.prefix()),
+            )
+        });
+        let mut examination = Self {
+            rule: rule.clone(),
+            request: Arc::clone(request),
+            schedule,
+            stage: ExaminationStage::Finished,
+            advance: CutoffAdvance {
+                prefix: rule.prefix().to_owned(),
+                cutoff,
+                operations: 0,
+                unfinished: Vec::new(),
+                bounds: bounds.collect(),
+            },
+            outlook: ExpiryOutlook {
+                next_time: schedule.moves_at.max(request.time),
+                ..ExpiryOutlook::default()
+            },
+        };
+        let query = if examination.may_move() {
+            examination.span(
+                cutoff,
+                examination.finished_through(),
+                earlier(request.time, rule.after()),
+            )
+        } else if schedule.acts_at <= request.time {
+            examination.query_held()
+        } else {
+            examination.query_upcoming()
+        };
+        (examination, query)
+    }
+
+    /// Takes the result of the last query. Returns the next query, or `None` at the end.
+    pub(super) fn proceed(
+        &mut self,
+        result: ExpiryQueryResult,
+        consumers: &ConsumersByName,
+    ) -> Option<ExpiryQuery> {
+        match (
+            std::mem::replace(&mut self.stage, ExaminationStage::Upcoming),
+            result,
+        ) {
+            (ExaminationStage::Finished, ExpiryQueryResult::Span(span)) => {
+                self.expire(span, self.rule.after());
+                Some(self.query_held())
+            }
+            (ExaminationStage::Held, ExpiryQueryResult::Span(span)) => Some(self.held_found(span.first)),
+            (ExaminationStage::Overdue, ExpiryQueryResult::Span(span)) => {
+                self.query_unfinished(span, consumers)
+            }
+            (ExaminationStage::Unfinished(span, names), ExpiryQueryResult::Counts(counts)) => {
+                self.expire(span, self.rule.at_latest()?)?;
+                let totals = names
+                    .into_iter()
+                    .zip(counts)
+                    .map(|((name, further), count)| (name, count + further));
+                self.advance
+                    .unfinished
+                    .extend(totals.filter(|(_, count)| *count > 0));
+                Some(self.query_held())
+            }
+            (ExaminationStage::Upcoming, ExpiryQueryResult::Span(span)) => self.upcoming_found(span),
+            _ => None,
+        }
+    }
+
+    /// Whether the cutoff would have moved if the progress of consumers were stored.
+    pub(super) fn awaits_checkpoint(&self) -> bool {
+        let is_finished = |hold: &v1::ExpiryHold| {
+            self.advance
+                .bounds
+                .values()
+                .all(|bounds| bounds.present.0 >= hold.index)
+        };
+        self.may_move() && self.advance.operations == 0 && self.outlook.hold.as_ref().is_some_and(is_finished)
+    }
+
+    fn may_move(&self) -> bool {
+        self.schedule.moves_at <= self.request.time
+    }
+
+    fn finished_through(&self) -> OperationIndex {
+        let bounds = self.advance.bounds.values().map(|bounds| bounds.lower());
+        bounds.fold(self.request.commit, Ord::min)
+    }
+
+    fn has_reached(&self, operation: TimedOperationIndex, age: Duration) -> bool {
+        operation.time + age <= self.request.time
+    }
+
+    fn span(&self, after: OperationIndex, through: OperationIndex, old_through: UnixMicros) -> ExpiryQuery {
+        ExpiryQuery::Span {
+            prefix: self.advance.prefix.clone(),
+            after,
+            through,
+            old_through,
+        }
+    }
+
+    /// Moves the cutoff past the old operations, if there are any. The age is checked by the time of the last of them, so that a wrong
+    /// search deletes nothing.
+    fn expire(&mut self, span: KeptOperationSpan, age: Duration) -> Option<()> {
+        let last = span
+            .last_old
+            .filter(|last| last.index > self.advance.cutoff && self.has_reached(*last, age))?;
+        self.advance.cutoff = last.index;
+        self.advance.operations += span.old_operations;
+        self.outlook.next_time = self.request.time + self.schedule.pace;
+        Some(())
+    }
+
+    fn query_held(&mut self) -> ExpiryQuery {
+        self.stage = ExaminationStage::Held;
+        let after = self.advance.cutoff.max(self.finished_through());
+        self.span(after, self.request.commit, UnixMicros(0))
+    }
+
+    fn held_found(&mut self, first: Option<TimedOperationIndex>) -> ExpiryQuery {
+        let Some(held) = first.filter(|first| self.has_reached(*first, self.rule.after())) else {
+            return self.query_upcoming();
+        };
+        if let Some(age) = self
+            .rule
+            .at_latest()
+            .filter(|age| self.may_move() && self.has_reached(held, *age))
+        {
+            self.stage = ExaminationStage::Overdue;
+            return self.span(
+                self.advance.cutoff,
+                self.request.commit,
+                earlier(self.request.time, age),
+            );
+        }
+        let slowest = self
+            .advance
+            .bounds
+            .iter()
+            .min_by_key(|(_, bounds)| (bounds.present.min(held.index), bounds.lower()));
+        self.outlook.hold = slowest.map(|(name, _)| v1::ExpiryHold {
+            consumer: name.to_string(),
+            index: held.index.0,
+            held_milliseconds: milliseconds(self.request.time - (held.time + self.rule.after())),
+        });
+        self.query_upcoming()
+    }
+
+    /// The operations are counted now, because no read finds them once they have expired.
+    fn query_unfinished(
+        &mut self,
+        overdue: KeptOperationSpan,
+        consumers: &ConsumersByName,
+    ) -> Option<ExpiryQuery> {
+        let through = overdue.last_old?.index;
+        let mut names = Vec::new();
+        let mut lists = Vec::new();
+        for (name, consumer) in consumers {
+            let view = UnfinishedOperationsView::of(consumer);
+            let mut ranges = view.ranges(&self.advance.prefix, self.advance.cutoff, through);
+            lists.push(ranges.by_ref().take(COUNTED_RANGES_MAX).collect());
+            names.push((Arc::clone(name), ranges.count() as u64));
+        }
+        self.stage = ExaminationStage::Unfinished(overdue, names);
+        Some(ExpiryQuery::Counts(lists))
+    }
+
+    fn query_upcoming(&mut self) -> ExpiryQuery {
+        self.stage = ExaminationStage::Upcoming;
+        self.span(
+            self.advance.cutoff,
+            self.request.commit,
+            earlier(self.outlook.next_time, self.rule.after()),
+        )
+    }
+
+    fn upcoming_found(&mut self, span: KeptOperationSpan) -> Option<ExpiryQuery> {
+        let first_due = span
+            .first
+            .map(|first| first.time + self.rule.after())
+            .unwrap_or_default();
+        if self.schedule.acts_at <= self.request.time && first_due > self.outlook.next_time {
+            self.outlook.next_time = first_due;
+            return Some(self.query_upcoming());
+        }
+        self.outlook.next_operations = Some(span.old_operations);
+        None
+    }
+}
+
+fn earlier(time: UnixMicros, age: Duration) -> UnixMicros {
+    UnixMicros(0) + time.since_1970().saturating_sub(age)
+}

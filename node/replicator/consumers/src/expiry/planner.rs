@@ -1,0 +1,400 @@
+//! The reviews of one epoch, and their proposals.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_planted::plant;
+use raftlog_proto::v1::{self, PrefixExpiryState};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::{
+    CUTOFFS_MAX, ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule,
+};
+use raftlog_time::{MonotonicTime, UnixMicros};
+
+use super::examination::{ConsumersByName, CutoffAdvance, CutoffSchedule, ExpiryOutlook, RuleExamination};
+use super::query::{ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult};
+use crate::ConsumerContext;
+use crate::api::ConsumerRejection;
+use crate::effect::ConsumerEffect;
+use crate::settings::milliseconds;
+
+/// A rule rests this many times as long as its examination has taken, unless its cutoff may move earlier. A count of a long history is slow.
+const REST_FACTOR: u32 = 20;
+/// While space is short, a cutoff moves this many times as often. Each move takes a part of the node's reserve.
+const FULL_DISK_SPEEDUP: u32 = 4;
+
+/// The progress of consumers that has to be stored before a cutoff can move.
+#[derive(Debug, Default)]
+pub(crate) struct ProgressToStore {
+    /// Positions that have passed only other subjects may be stored below this operation, and hold it back.
+    pub(crate) held: OperationIndex,
+    /// A checkpoint is worth a part of the node's reserve.
+    pub(crate) needs_checkpoint: bool,
+}
+
+/// The state of a rule that only this epoch knows.
+#[derive(Debug, Default)]
+struct ExpiryRuleProgress {
+    moved_at: UnixMicros,
+    /// The next examination waits for this log time.
+    rests_until: UnixMicros,
+    outlook: ExpiryOutlook,
+    unfinished_operations: u64,
+}
+
+#[derive(Debug)]
+struct ExpiryReview {
+    request: Arc<ExpiryReviewRequest>,
+    /// The rules that it has yet to examine.
+    rules: Vec<ExpiryRule>,
+    advances: Vec<CutoffAdvance>,
+}
+
+#[derive(Debug, Default)]
+enum ExpiryPlannerPhase {
+    #[default]
+    Idle,
+    ReadingRecord(Arc<ExpiryReviewRequest>),
+    /// The examination began at this time.
+    Examining(ExpiryReview, Box<RuleExamination>, MonotonicTime),
+    /// The review waits for its turn among the checkpoints.
+    Reviewed(ExpiryReview),
+    /// The node has not confirmed the proposal yet.
+    Proposed,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ExpiryPlanner {
+    epoch: u64,
+    phase: ExpiryPlannerPhase,
+    /// The cutoffs of earlier epochs are known once the replicator has committed this operation.
+    awaited_commit: Option<OperationIndex>,
+    /// The latest record in the log, as of the review in progress. Each of its rules has the time of its announcement.
+    record: ExpiryRecord,
+    is_record_current: bool,
+    /// The cutoffs of this epoch's proposals, committed or not.
+    proposed: ExpiryCutoffs,
+    progress: BTreeMap<String, ExpiryRuleProgress>,
+    pub(crate) to_store: ProgressToStore,
+    /// The log or a disk is too full for ordinary checkpoints.
+    pub(crate) is_full: bool,
+}
+
+fn emit(effect: ExpiryEffect, context: &mut ConsumerContext) {
+    context.effects.push(ConsumerEffect::Expiry(effect));
+}
+
+fn begin_query(query: ExpiryQuery, context: &mut ConsumerContext) {
+    context.last_expiry_query.0 += 1;
+    emit(ExpiryEffect::Query(context.last_expiry_query, query), context);
+}
+
+impl ExpiryPlanner {
+    pub(crate) fn new(epoch: u64, context: &ConsumerContext) -> Self {
+        let awaited_commit = context.expiry_request.as_ref().map(|request| request.commit);
+        Self {
+            epoch,
+            awaited_commit,
+            ..Self::default()
+        }
+    }
+
+    /// Rejects a start at the operation `first` if that is not above the cutoff which `cutoff_in` selects.
+    pub(crate) fn check_start(
+        &self,
+        first: OperationIndex,
+        cutoff_in: impl Fn(&ExpiryCutoffs) -> OperationIndex,
+        context: &ConsumerContext,
+    ) -> Result<(), ConsumerRejection> {
+        let cutoff = cutoff_in(&context.cutoffs).max(cutoff_in(&self.proposed));
+        plant!(StartBelowProposedCutoff, let cutoff = cutoff_in(&context.cutoffs));
+        if first <= cutoff {
+            return Err(ConsumerRejection::Expired(cutoff));
+        }
+        if self.awaited_commit.is_some_and(|commit| first <= commit) {
+            return Err(ConsumerRejection::NotLeading);
+        }
+        Ok(())
+    }
+
+    /// Begins the review that the node has asked for, unless another is in progress.
+    pub(crate) fn poll(
+        &mut self,
+        now: MonotonicTime,
+        commit: OperationIndex,
+        consumers: &ConsumersByName,
+        context: &mut ConsumerContext,
+    ) {
+        self.awaited_commit.take_if(|awaited| *awaited <= commit);
+        let is_idle = matches!(self.phase, ExpiryPlannerPhase::Idle);
+        let Some(request) = context.expiry_request.take_if(|_| is_idle) else {
+            return;
+        };
+        if self.is_record_current {
+            self.begin_review(now, request, consumers, context);
+        } else {
+            begin_query(ExpiryQuery::LatestRecord(request.commit), context);
+            self.phase = ExpiryPlannerPhase::ReadingRecord(request);
+        }
+    }
+
+    pub(crate) fn query_completed(
+        &mut self,
+        now: MonotonicTime,
+        id: ExpiryQueryId,
+        result: ExpiryQueryResult,
+        consumers: &ConsumersByName,
+        context: &mut ConsumerContext,
+    ) {
+        if id != context.last_expiry_query {
+            return;
+        }
+        match (std::mem::take(&mut self.phase), result) {
+            (ExpiryPlannerPhase::ReadingRecord(request), ExpiryQueryResult::Record(record, time)) => {
+                self.record = record.appended_at(time.0);
+                self.is_record_current = true;
+                self.begin_review(now, request, consumers, context);
+            }
+            (ExpiryPlannerPhase::ReadingRecord(_), _) => self.respond(Vec::new(), context),
+            (ExpiryPlannerPhase::Examining(mut review, mut examination, began), result) => {
+                if let Some(query) = examination.proceed(result, consumers) {
+                    begin_query(query, context);
+                    self.phase = ExpiryPlannerPhase::Examining(review, examination, began);
+                } else {
+                    self.end_examination(*examination, now - began, &mut review);
+                    self.continue_review(now, review, consumers, context);
+                }
+            }
+            (other, _) => self.phase = other,
+        }
+    }
+
+    /// Ends a review that has changes, and returns its record. All checkpoints and commands have to be committed.
+    pub(crate) fn propose(
+        &mut self,
+        consumers: &ConsumersByName,
+        context: &mut ConsumerContext,
+    ) -> Option<ExpiryRecord> {
+        let ExpiryPlannerPhase::Reviewed(review) = &self.phase else {
+            return None;
+        };
+        let mut record = self.successor(&review.request, context);
+        for advance in &review.advances {
+            if !has_room_for(&advance.prefix, &record.cutoffs) || !advance.is_still_safe(consumers) {
+                continue;
+            }
+            record.expire(&advance.prefix, advance.cutoff, advance.operations);
+            let progress = self.progress.entry(advance.prefix.clone()).or_default();
+            progress.moved_at = review.request.time;
+            for (consumer, operations) in advance.unfinished.iter().cloned() {
+                progress.unfinished_operations += operations;
+                let prefix = advance.prefix.clone();
+                emit(
+                    ExpiryEffect::UnfinishedExpire {
+                        consumer,
+                        prefix,
+                        operations,
+                        through: advance.cutoff,
+                    },
+                    context,
+                );
+            }
+        }
+        if record == self.record {
+            self.phase = ExpiryPlannerPhase::Idle;
+            return None;
+        }
+        self.proposed.merge(&record.cutoffs);
+        self.phase = ExpiryPlannerPhase::Proposed;
+        Some(record)
+    }
+
+    /// Notes that the node has confirmed a checkpoint, which may be a proposal. Only a later request has a commit index that includes it.
+    pub(crate) fn checkpoint_committed(&mut self, context: &mut ConsumerContext) {
+        if matches!(self.phase, ExpiryPlannerPhase::Proposed) {
+            self.phase = ExpiryPlannerPhase::Idle;
+            self.is_record_current = false;
+            context.expiry_request = None;
+        }
+    }
+
+    /// The next record before any cutoff moves. After a recovery, the member may have higher cutoffs than its log.
+    fn successor(&self, request: &ExpiryReviewRequest, context: &ConsumerContext) -> ExpiryRecord {
+        let mut record = self.record.with_rules(&request.rules);
+        record.cutoffs.merge(&context.cutoffs);
+        plant!(RetiredCutoffDropped if request.rules.is_empty(), record.cutoffs = ExpiryCutoffs::new());
+        record
+    }
+
+    fn begin_review(
+        &mut self,
+        now: MonotonicTime,
+        request: Arc<ExpiryReviewRequest>,
+        consumers: &ConsumersByName,
+        context: &mut ConsumerContext,
+    ) {
+        let is_due = |rule: &&ExpiryRule| {
+            self.progress
+                .get(rule.prefix())
+                .is_none_or(|progress| progress.rests_until <= request.time)
+        };
+        let rules = request.rules.iter().filter(is_due).cloned().collect();
+        let review = ExpiryReview {
+            request,
+            rules,
+            advances: Vec::new(),
+        };
+        self.continue_review(now, review, consumers, context);
+    }
+
+    /// Begins the next examination, or else responds to the node.
+    fn continue_review(
+        &mut self,
+        now: MonotonicTime,
+        mut review: ExpiryReview,
+        consumers: &ConsumersByName,
+        context: &mut ConsumerContext,
+    ) {
+        while let Some(rule) = review.rules.pop() {
+            if let Some(schedule) = self.schedule(&rule, &review.request) {
+                let cutoff = self.record.cutoffs.of_subject(rule.prefix());
+                let (examination, query) =
+                    RuleExamination::begin(&rule, cutoff, schedule, &review.request, consumers);
+                begin_query(query, context);
+                self.phase = ExpiryPlannerPhase::Examining(review, Box::new(examination), now);
+                return;
+            }
+        }
+        self.respond(self.status(&review.request, &context.cutoffs), context);
+        let has_changes =
+            !review.advances.is_empty() || self.successor(&review.request, context) != self.record;
+        if has_changes && !review.request.is_blocked {
+            self.phase = ExpiryPlannerPhase::Reviewed(review);
+        }
+    }
+
+    fn end_examination(&mut self, examination: RuleExamination, took: Duration, review: &mut ExpiryReview) {
+        self.to_store.needs_checkpoint |= examination.awaits_checkpoint();
+        let RuleExamination {
+            rule,
+            advance,
+            outlook,
+            ..
+        } = examination;
+        if let Some(hold) = &outlook.hold {
+            self.to_store.held = self.to_store.held.max(OperationIndex(hold.index));
+        }
+        let time = review.request.time;
+        let rested = time + took.saturating_mul(REST_FACTOR).min(self.pace(&rule));
+        let progress = self.progress.entry(advance.prefix.clone()).or_default();
+        progress.rests_until = if outlook.next_time > time {
+            rested.min(outlook.next_time)
+        } else {
+            rested
+        };
+        progress.outlook = outlook;
+        if advance.operations > 0 {
+            review.advances.push(advance);
+        }
+    }
+
+    fn pace(&self, rule: &ExpiryRule) -> Duration {
+        if self.is_full {
+            rule.step() / FULL_DISK_SPEEDUP
+        } else {
+            rule.step()
+        }
+    }
+
+    /// When the grace period after the announcement of a rule ends; `None` if the log does not have this rule.
+    fn grace_end(&self, rule: &ExpiryRule, request: &ExpiryReviewRequest) -> Option<UnixMicros> {
+        let announced = self
+            .record
+            .rule(rule.prefix())
+            .filter(|announced| announced.rule == *rule)?;
+        plant!(RuleActsWithoutGrace, return Some(UnixMicros(0)));
+        Some(UnixMicros(announced.announced_micros?) + request.grace)
+    }
+
+    /// Returns `None` if the rule cannot act.
+    fn schedule(&self, rule: &ExpiryRule, request: &ExpiryReviewRequest) -> Option<CutoffSchedule> {
+        if request.is_blocked || !has_room_for(rule.prefix(), &self.record.cutoffs) {
+            return None;
+        }
+        let acts_at = self.grace_end(rule, request)?.max(request.time + request.wait);
+        let pace = self.pace(rule);
+        let moved_at = self.progress.get(rule.prefix()).map(|progress| progress.moved_at);
+        let moves_at = acts_at.max(moved_at.unwrap_or_default() + pace);
+        Some(CutoffSchedule {
+            acts_at,
+            moves_at,
+            pace,
+        })
+    }
+
+    fn respond(&self, prefixes: Vec<v1::PrefixExpiry>, context: &mut ConsumerContext) {
+        emit(
+            ExpiryEffect::Respond(v1::ExpiryReviewResponse {
+                epoch: self.epoch,
+                prefixes,
+            }),
+            context,
+        );
+    }
+
+    fn status(&self, request: &ExpiryReviewRequest, of_member: &ExpiryCutoffs) -> Vec<v1::PrefixExpiry> {
+        let mut cutoffs = self.record.cutoffs.clone();
+        cutoffs.merge(of_member);
+        let mut prefixes: BTreeMap<_, _> = request
+            .rules
+            .iter()
+            .map(|rule| (rule.prefix(), self.status_of(rule, request)))
+            .collect();
+        for (prefix, cutoff) in cutoffs.iter() {
+            let retired = || v1::PrefixExpiry {
+                prefix: prefix.to_owned(),
+                state: PrefixExpiryState::Retired.into(),
+                ..Default::default()
+            };
+            prefixes.entry(prefix).or_insert_with(retired).expired_through = cutoff.0;
+        }
+        prefixes.into_values().collect()
+    }
+
+    fn status_of(&self, rule: &ExpiryRule, request: &ExpiryReviewRequest) -> v1::PrefixExpiry {
+        let prefix = rule.prefix();
+        let state = match self.grace_end(rule, request).filter(|_| !request.is_blocked) {
+            None => PrefixExpiryState::Unspecified,
+            Some(_) if !has_room_for(prefix, &self.record.cutoffs) => PrefixExpiryState::TooManyPrefixes,
+            Some(end) if request.time < end => PrefixExpiryState::Announced,
+            Some(_) if request.wait.is_zero() => PrefixExpiryState::Active,
+            Some(_) => PrefixExpiryState::Waiting,
+        };
+        let progress = self.progress.get(prefix);
+        let outlook = self
+            .schedule(rule, request)
+            .and(progress)
+            .map(|progress| &progress.outlook);
+        v1::PrefixExpiry {
+            prefix: prefix.to_owned(),
+            state: state.into(),
+            rule: rule.to_string(),
+            after_milliseconds: milliseconds(rule.after()),
+            at_latest_milliseconds: rule.at_latest().map(milliseconds),
+            expired_operations: self
+                .record
+                .rule(prefix)
+                .map_or(0, |announced| announced.expired_operations),
+            next_time_micros: outlook.map_or(0, |outlook| outlook.next_time.0),
+            next_operations: outlook.and_then(|outlook| outlook.next_operations),
+            hold: outlook.and_then(|outlook| outlook.hold.clone()),
+            unfinished_operations: progress.map_or(0, |progress| progress.unfinished_operations),
+            ..Default::default()
+        }
+    }
+}
+
+fn has_room_for(prefix: &str, cutoffs: &ExpiryCutoffs) -> bool {
+    cutoffs.len() < CUTOFFS_MAX || cutoffs.get(prefix) > OperationIndex(0)
+}

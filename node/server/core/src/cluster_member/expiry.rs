@@ -1,0 +1,263 @@
+//! The node's part of expiry. The leader's replicator proposes the `$expire` operations, in the order of its checkpoints. The node gives it
+//! the rules and the log time, decides whether the cluster may expire anything, and limits the use of its reserves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_application::feature_gate::{FeatureGateBlocker, FeatureGateState};
+use raftlog_application::{RaftReplica, STEP_MAX};
+use raftlog_planted::plant;
+use raftlog_proto::v1::{self, ExpiryObstacleKind};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::expiry::{ExpiryRecord, ExpiryReviewRequest, ExpiryRule};
+use raftlog_time::MonotonicTime;
+
+use super::JoinedNodeCore;
+use crate::api::{EventStoreObstacle, ExpiryPolicy, NodeOutput, ToReplicator};
+use crate::notice::NodeDiagnosticNotice;
+
+/// Reviews are at most this far apart, because they also refresh the status.
+const REVIEW_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// A request without a response is repeated after this time.
+const RESPONSE_WAIT: Duration = Duration::from_secs(10);
+/// Clocks and obstacles are checked at most this often, so that they cost a busy node nothing.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Expiry may use one part in this many of the reserve. The rest is for the entries that were accepted before the disk was full.
+const RESERVE_DIVISOR: usize = 2;
+/// Every reserve has space for the longest operation.
+const RESERVE_BYTES_MIN: usize = 1 << 20;
+/// An upper bound of the stamps and the padding of an entry that is written alone.
+const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
+
+#[derive(Debug)]
+pub(crate) struct ExpirySupervisor {
+    policy: ExpiryPolicy,
+    /// The end of the grace period after the start of this node, or after the last jump of the log time.
+    waits_until: MonotonicTime,
+    /// How far the log time was ahead of the monotonic clock, in microseconds.
+    time_offset: Option<i128>,
+    leads_since: Option<MonotonicTime>,
+    next_check: MonotonicTime,
+    /// As of the last check.
+    is_blocked: bool,
+    /// The bytes that were appended since this member last led with space.
+    reserve_used: usize,
+}
+
+/// The exchange of requests and responses in one epoch.
+#[derive(Debug, Default)]
+pub(super) struct ExpiryReviewExchange {
+    requested_at: MonotonicTime,
+    /// The next request waits for this time.
+    pub(super) next_request: Option<MonotonicTime>,
+    prefixes: Vec<v1::PrefixExpiry>,
+}
+
+impl ExpiryReviewExchange {
+    pub(super) fn request_if_due(
+        &mut self,
+        now: MonotonicTime,
+        supervisor: &mut ExpirySupervisor,
+        raft: &mut RaftReplica,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
+        self.next_request.take_if(|next| now >= *next);
+        if self.next_request.is_none() && supervisor.needs_reviews(raft) {
+            self.requested_at = now;
+            self.next_request = Some(now + RESPONSE_WAIT);
+            let request = ConsumersControl::ReviewExpiry(Arc::new(supervisor.request(now, raft)));
+            outputs.push(NodeOutput::Replicator(ToReplicator::Consumers(request)));
+        }
+    }
+
+    pub(super) fn responded(&mut self, prefixes: Vec<v1::PrefixExpiry>, supervisor: &ExpirySupervisor) {
+        let steps = supervisor.policy.rules.iter().map(ExpiryRule::step);
+        self.next_request = Some(self.requested_at + steps.fold(REVIEW_INTERVAL_MAX, Ord::min));
+        self.prefixes = prefixes;
+    }
+}
+
+impl ExpirySupervisor {
+    pub(crate) fn new(policy: ExpiryPolicy, now: MonotonicTime) -> Self {
+        Self {
+            waits_until: now + policy.grace,
+            policy,
+            time_offset: None,
+            leads_since: None,
+            next_check: now,
+            is_blocked: true,
+            reserve_used: 0,
+        }
+    }
+
+    /// A leader without rules needs reviews too if the log may have cutoffs: consumers obey them, and earlier rules have to be retired.
+    fn needs_reviews(&self, raft: &RaftReplica) -> bool {
+        let may_have_cutoffs = raft.log().replicated_state().feature_gate == FeatureGateState::Used;
+        (may_have_cutoffs || !self.policy.rules.is_empty())
+            && raft.committed_feature_level() >= FeatureLevel::EXPIRY
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    /// Whether a checkpoint is appended although space is short. The replicator then sends only those that a cutoff waits for.
+    pub(super) fn takes_checkpoints_when_full(&self) -> bool {
+        !self.is_blocked && !self.policy.rules.is_empty()
+    }
+
+    pub(super) fn note_appended(&mut self, bytes: usize) {
+        self.reserve_used = self.reserve_used.saturating_add(bytes + ENTRY_OVERHEAD_BYTES);
+    }
+
+    /// The log lines for the rules that a record announces.
+    pub(super) fn announcements(
+        &self,
+        record: &ExpiryRecord,
+        raft: &RaftReplica,
+    ) -> impl Iterator<Item = NodeOutput> {
+        let new_rules = record
+            .rules
+            .iter()
+            .filter(|announced| announced.announced_micros.is_none());
+        new_rules.map(move |announced| {
+            let what = format!(
+                "announces --expire {:?}, which acts in {} seconds: see 'raftctl expiry status'",
+                announced.rule.to_string(),
+                self.policy.grace.as_secs()
+            );
+            NodeOutput::Notice(NodeDiagnosticNotice::Info {
+                node: raft.config().node,
+                what,
+            })
+        })
+    }
+
+    fn request(&mut self, now: MonotonicTime, raft: &mut RaftReplica) -> ExpiryReviewRequest {
+        self.observe_log_time(now, raft);
+        let wait = self.waits_until - now;
+        plant!(NoGraceAfterStart, let wait = Duration::ZERO);
+        ExpiryReviewRequest {
+            rules: self.policy.rules.clone(),
+            grace: self.policy.grace,
+            time: raft.next_time(now),
+            wait,
+            commit: raft.log().committed_operations(),
+            is_blocked: self.is_blocked,
+        }
+    }
+
+    /// Begins a grace period if the log time has jumped ahead. Followers watch too, because one of them may lead next. Their view falls
+    /// behind when messages are late, and its return is no jump.
+    fn observe_log_time(&mut self, now: MonotonicTime, raft: &mut RaftReplica) {
+        let offset = i128::from(raft.known_log_time(now).0) - i128::from(now.0);
+        let earlier = self.time_offset.unwrap_or(offset);
+        if u128::try_from(offset - earlier).is_ok_and(|jump| jump > STEP_MAX.as_micros()) {
+            self.waits_until = now + self.policy.grace;
+        }
+        self.time_offset = Some(if raft.is_leader() {
+            offset
+        } else {
+            offset.max(earlier)
+        });
+    }
+}
+
+fn obstacle(kind: ExpiryObstacleKind, message: String) -> v1::ExpiryObstacle {
+    v1::ExpiryObstacle {
+        kind: kind.into(),
+        message,
+    }
+}
+
+fn not_an_event_store(why: EventStoreObstacle) -> v1::ExpiryObstacle {
+    let kind = match why {
+        EventStoreObstacle::DropsOperations(_) | EventStoreObstacle::HasExecutor(_) => {
+            ExpiryObstacleKind::NoEventStore
+        }
+        EventStoreObstacle::NotReported(_) => ExpiryObstacleKind::NoReplicator,
+    };
+    obstacle(kind, why.message("expiry"))
+}
+
+impl JoinedNodeCore {
+    pub(super) fn supervise_expiry(&mut self, now: MonotonicTime) {
+        let leads = self.raft.is_leader();
+        let expiry = &mut self.expiry;
+        if expiry.reserve_used > 0 && leads && self.raft.shortage(now).is_none() {
+            expiry.reserve_used = 0;
+        }
+        if now < expiry.next_check || !expiry.needs_reviews(&self.raft) {
+            return;
+        }
+        expiry.next_check = now + CHECK_INTERVAL;
+        expiry.leads_since = leads.then(|| expiry.leads_since.unwrap_or(now));
+        expiry.observe_log_time(now, &mut self.raft);
+        self.expiry.is_blocked = !leads || self.expiry_obstacle(now).is_some();
+    }
+
+    /// Why this leader may append no `$expire` operation.
+    fn expiry_obstacle(&self, now: MonotonicTime) -> Option<v1::ExpiryObstacle> {
+        let event_store = self
+            .event_store_obstacle(now)
+            .or_else(|| self.member_to_await(now));
+        if let None | Some(EventStoreObstacle::NotReported(_)) = event_store
+            && let Some(blocker) = self.raft.feature_gate_blocker(now)
+        {
+            let kind = match blocker {
+                FeatureGateBlocker::Level => ExpiryObstacleKind::FeatureLevel,
+                FeatureGateBlocker::OldArchiver { .. } => ExpiryObstacleKind::OldArchiver,
+            };
+            return Some(obstacle(kind, blocker.to_string()));
+        }
+        let reserve = self
+            .raft
+            .config()
+            .reserved_bytes
+            .unwrap_or_default()
+            .max(RESERVE_BYTES_MIN);
+        if self.expiry.reserve_used >= reserve / RESERVE_DIVISOR {
+            let message = "the disks are full, and expiry has used its part of their reserves: enlarge the volumes, or free space on them";
+            return Some(obstacle(ExpiryObstacleKind::ReserveUsed, message.to_owned()));
+        }
+        event_store.map(not_an_event_store)
+    }
+
+    /// A new leader gives all members time to say that they are no event store. It would otherwise act on the word of the first quorum.
+    fn member_to_await(&self, now: MonotonicTime) -> Option<EventStoreObstacle> {
+        let until = self.expiry.leads_since.unwrap_or(now) + self.raft.config().election_timeout_max;
+        let (member, _) = self
+            .raft
+            .progress()
+            .find(|(_, progress)| progress.reported.replicator_level.is_none())?;
+        (now < until).then(|| EventStoreObstacle::NotReported(self.membership.node_of(member)))
+    }
+
+    pub(super) fn expiry_status(&self, now: MonotonicTime) -> Option<v1::ExpiryStatus> {
+        let ExpiryPolicy { rules, grace } = &self.expiry.policy;
+        let prefixes = self
+            .replicator
+            .epochs
+            .expiry_reviews()
+            .map(|reviews| reviews.prefixes.clone())
+            .unwrap_or_default();
+        if rules.is_empty() && prefixes.is_empty() {
+            return None;
+        }
+        let unreported = || {
+            prefixes
+                .is_empty()
+                .then(|| not_an_event_store(EventStoreObstacle::NotReported(self.raft.config().node)))
+        };
+        let applies_rules = self.raft.is_leader() && !rules.is_empty();
+        Some(v1::ExpiryStatus {
+            configured_rules: rules.texts(),
+            grace_milliseconds: u64::try_from(grace.as_millis()).unwrap_or(u64::MAX),
+            obstacle: applies_rules
+                .then(|| self.expiry_obstacle(now).or_else(unreported))
+                .flatten(),
+            prefixes,
+        })
+    }
+}
