@@ -67,14 +67,33 @@ impl SimOnDiskOperations {
     }
 
     pub(crate) fn last(&self) -> OperationIndex {
-        self.after + self.operations.len() as u64
+        self.operations.last().map_or(self.after, |last| last.index)
     }
 
+    /// The operation with this index, or the hole that covers it.
     pub(crate) fn get(&self, index: OperationIndex) -> Option<&LogOperation> {
-        let at = index.0.checked_sub(self.after.0 + 1)?;
+        let at = self
+            .operations
+            .partition_point(|operation| operation.index < index);
         self.operations
-            .get(usize::try_from(at).ok()?)
-            .filter(|operation| operation.index == index)
+            .get(at)
+            .filter(|operation| operation.first_index() <= index)
+    }
+
+    /// Replaces each hole by the operations that it stands for.
+    pub(crate) fn fill_holes(&mut self, original: impl Fn(OperationIndex) -> Option<LogOperation>) {
+        for operation in std::mem::take(&mut self.operations) {
+            if operation.is_hole() {
+                self.operations.extend(
+                    operation
+                        .first_index()
+                        .through(operation.index)
+                        .filter_map(&original),
+                );
+            } else {
+                self.operations.push(operation);
+            }
+        }
     }
 }
 

@@ -58,6 +58,11 @@ impl ErasureChecker {
         }
     }
 
+    /// The term and the running hash of a committed operation.
+    pub(crate) fn position_of(&self, index: OperationIndex) -> Option<(Term, u64)> {
+        self.positions.get(&index).copied()
+    }
+
     /// Each erased operation, with the first erasure that has selected it.
     pub(crate) fn erased(&self) -> &BTreeMap<OperationIndex, OperationIndex> {
         &self.erased_by
@@ -113,7 +118,7 @@ impl ErasureChecker {
     pub(crate) fn fetched(&self, operation: &LogOperation, commit: OperationIndex) -> InvariantResult {
         let index = operation.index;
         check_invariant(
-            operation.is_erased || !self.is_erased(index, commit),
+            operation.is_erased || operation.is_hole() || !self.is_erased(index, commit),
             "no read returns erased data",
             || {
                 format!(

@@ -133,6 +133,10 @@ pub(crate) enum SimEvent {
     EndLeaderPartition(Vec<(NodeNumber, NodeNumber)>),
     /// The phase with faults ends. The cluster must make progress from now on.
     EndFaults,
+    /// The administrator and the consumers of a run with expiry act.
+    ExpiryTurn,
+    /// The core of consumers gets a result in such a run.
+    ExpiryFound(Box<crate::cluster::SimExpiryReadResult>),
 }
 
 /// A request of a member that copies history.
@@ -318,6 +322,8 @@ impl ScheduledSimEvent {
             | SimEvent::Compress(_)
             | SimEvent::Search(_)
             | SimEvent::EraserTurn
+            | SimEvent::ExpiryTurn
+            | SimEvent::ExpiryFound(_)
             | SimEvent::AdministratorTurn
             | SimEvent::Wake
             | SimEvent::Connect

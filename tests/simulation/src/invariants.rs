@@ -18,6 +18,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 
 use crate::erasures::ErasureChecker;
+use crate::expiry::{self, ExpiryChecker};
 use crate::leader_execution::{LeaderExecutionChecker, ObservedExecutionProgress};
 use crate::machine::{RegisterMachineState, output, register_of};
 use crate::submissions::{SubmissionChecker, is_tick};
@@ -195,6 +196,8 @@ pub struct InvariantChecker {
     states: Vec<RegisterMachineState>,
     pub(crate) submissions: SubmissionChecker,
     pub(crate) erasures: ErasureChecker,
+    /// Only runs with expiry have one.
+    pub(crate) expiry: Option<ExpiryChecker>,
     /// Number of committed outputs.
     pub(crate) outputs: u64,
     /// Committed checkpoints of consumers that are not checked yet.
@@ -531,7 +534,7 @@ impl InvariantChecker {
         seen.persisted = seen.persisted.max(index);
         let is_committed = self
             .operation(index)
-            .is_some_and(|operation| copy.is_erased || operation.data == copy.data);
+            .is_some_and(|operation| copy.is_erased || copy.is_hole() || operation.data == copy.data);
         check_invariant(is_committed, "only committed operations are copied", || {
             format!("node {node} copies an operation at index {index} that is not committed there")
         })?;
@@ -723,6 +726,14 @@ impl InvariantChecker {
             self.erasures
                 .commit(index, entry.term, &operation.data, &self.submissions);
         }
+        if let Some(expiry) = &mut self.expiry {
+            if let Some(changes) = self.checkpoints.pop() {
+                return expiry.commit_checkpoint(&changes, &self.submissions, &self.erasures);
+            }
+            if let Some(record) = self.submissions.expiry_records.get(&first) {
+                return expiry.commit_record(first, record, &self.submissions, &self.erasures);
+            }
+        }
         if let Some(submission) = &entry.submission {
             if is_tick(submission) {
                 return self.tick_is_needed(first);
@@ -808,12 +819,47 @@ impl InvariantChecker {
 
     /// An operation that a member keeps is the committed one, or its tombstone.
     pub(crate) fn kept(&self, operation: &LogOperation) -> InvariantResult {
+        if operation.is_hole() {
+            return self.check_hole(operation);
+        }
         if operation.is_erased {
             return self.erasures.check_tombstone(operation, &self.submissions);
         }
         self.acknowledged(&operation.data, operation.index)?;
         self.submissions
             .has_attributes(operation.index, operation.attributes.as_ref())
+    }
+
+    /// A committed operation as it was before any erasure or expiry.
+    pub(crate) fn original(&self, index: OperationIndex) -> Option<LogOperation> {
+        let (term, running_hash) = self.erasures.position_of(index)?;
+        Some(LogOperation {
+            index,
+            term,
+            running_hash,
+            data: self.operation(index)?.data.clone(),
+            attributes: self.submissions.attributes_of(index).cloned(),
+            is_erased: false,
+            expired_operations: 0,
+        })
+    }
+
+    /// A hole has only expired operations, and the position and the time of the last.
+    fn check_hole(&self, hole: &LogOperation) -> InvariantResult {
+        expiry::check_hole(
+            hole,
+            self.submissions.cutoffs_at(OperationIndex::MAX),
+            &self.submissions,
+            expiry::NOTHING_LOST,
+        )?;
+        let mut expected = self
+            .original(hole.index)
+            .expect("an expired operation is committed");
+        expected.expired_operations = hole.expired_operations;
+        expected.expire();
+        check_invariant(*hole == expected, "a hole keeps the hashes", || {
+            format!("{hole:?} instead of {expected:?}")
+        })
     }
 
     /// A replicator executes only operations that are committed and on the disk of its node, and executes them in order. After a crash it

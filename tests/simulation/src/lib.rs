@@ -10,7 +10,7 @@
 //! Each seed also runs the scheduler of the executors `http` and `exec` by itself, see [`run_delivery`], and likewise the core of
 //! consumers, see [`run_consumers`]. Some seeds run a second cluster [with consumers](SimOptions::with_consumers). Those that keep all
 //! operations run another [with an admin scenario](SimOptions::with_admin_scenario). Some run one [with
-//! erasures](SimOptions::with_erasures).
+//! erasures](SimOptions::with_erasures), and others one [with expiry](SimOptions::with_expiry).
 //!
 //! ```
 //! use simulation::{SimCluster, SimOptions};
@@ -31,6 +31,7 @@ mod disk;
 mod durable;
 mod erasures;
 mod event;
+mod expiry;
 mod fault;
 pub mod invariants;
 mod latency_matrix;

@@ -13,6 +13,7 @@ use simulation::{InvariantViolation, SimOptions, SimOverrides, SimRunsSummary, r
 /// Simulates clusters with injected faults, and checks their invariants.
 #[derive(Debug, Parser)]
 #[command(name = "simulation")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct SimulatorArgs {
     /// Range of seeds to run, without END.
     #[arg(long, value_name = "FIRST..END", value_parser = range, default_value = "0..100")]
@@ -29,6 +30,9 @@ struct SimulatorArgs {
     /// Run only a cluster with erasures, and for every seed.
     #[arg(long)]
     erasures: bool,
+    /// Run only a cluster with expiry, and for every seed.
+    #[arg(long, conflicts_with = "erasures")]
+    expiry: bool,
     /// Disable these faults.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
     without: Vec<String>,
@@ -94,6 +98,9 @@ fn overrides(flags: &SimulatorArgs) -> Result<SimOverrides, String> {
     let mut variation = SimOverrides::default();
     if flags.erasures {
         variation.only_erasures();
+    }
+    if flags.expiry {
+        variation.only_expiry();
     }
     for part in &flags.without {
         variation.disable_fault(part)?;

@@ -128,6 +128,8 @@ pub struct SimOptions {
     pub consumers: bool,
     /// Whether operations are erased. The replicators then have the executor `none`.
     pub erases: bool,
+    /// Whether operations expire. Such a run also erases, and has consumers of its own.
+    pub expires: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<SimFault, Duration>,
     /// A bug that [`run_seed`](crate::run_seed) plants, and has to find.
@@ -232,6 +234,7 @@ impl SimOptions {
             parks: false,
             consumers: false,
             erases: false,
+            expires: false,
             faults: BTreeMap::new(),
             planted: None,
             prints_messages: false,
@@ -433,6 +436,29 @@ impl SimOptions {
         options
     }
 
+    /// The options of a further cluster, in which operations expire. A fifth of the seeds have one.
+    pub fn with_expiry(&self) -> Option<Self> {
+        (self.seed % 5 == 3).then(|| self.expiring())
+    }
+
+    pub(crate) fn expiring(&self) -> Self {
+        let erasing = self.erasing();
+        let scenario = erasing.admin_scenario.map(|scenario| match scenario {
+            // These give up history, which the consumers would miss.
+            SimRetainAllScenario::BeginLater | SimRetainAllScenario::AcceptLoss => {
+                SimRetainAllScenario::Replace
+            }
+            other => other,
+        });
+        Self {
+            expires: true,
+            consumers: false,
+            admin_scenario: scenario,
+            clients: 1,
+            ..erasing
+        }
+    }
+
     /// Whether sessions may expire. Clients then let the cluster choose the ID, as the expiry of other sessions is not reported.
     pub fn expires_sessions(&self) -> bool {
         self.bounds.sessions_max < SESSIONS_MAX
@@ -607,13 +633,15 @@ impl fmt::Display for SimOptions {
             parks,
             consumers,
             erases,
+            expires,
             faults,
             ..
         } = self;
         write!(
             f,
             "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} timers={timers} \
-             outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} erases={erases} faults="
+             outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} erases={erases} \
+             expires={expires} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };

@@ -11,6 +11,7 @@ pub struct SimOverrides {
     without: Vec<&'static str>,
     bug: Option<Bug>,
     only_erasures: bool,
+    only_expiry: bool,
 }
 
 impl SimOverrides {
@@ -32,6 +33,11 @@ impl SimOverrides {
     /// Runs only a cluster with erasures, and for every seed.
     pub fn only_erasures(&mut self) {
         self.only_erasures = true;
+    }
+
+    /// Runs only a cluster with expiry, and for every seed.
+    pub fn only_expiry(&mut self) {
+        self.only_expiry = true;
     }
 
     /// Plants a bug.
@@ -57,7 +63,9 @@ impl SimOverrides {
             options.disable_fault(part);
         }
         options.planted = self.bug;
-        if self.only_erasures {
+        if self.only_expiry {
+            options.expiring()
+        } else if self.only_erasures {
             options.erasing()
         } else {
             options
@@ -71,6 +79,7 @@ impl SimOverrides {
         command.push(format!("-- --seed {seed}"));
         command.extend(self.bug.map(|bug| format!("--plant {}", bug.name())));
         command.extend(self.only_erasures.then(|| "--erasures".to_owned()));
+        command.extend(self.only_expiry.then(|| "--expiry".to_owned()));
         if !self.without.is_empty() {
             command.push(format!("--without {}", self.without.join(",")));
         }

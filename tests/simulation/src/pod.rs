@@ -82,6 +82,8 @@ pub(crate) struct SimNodeProcess {
     pub(crate) responses_forgotten: u64,
     /// Number of subjects in the node's table at the last observation.
     pub(crate) subjects: usize,
+    /// The clock time of its start.
+    pub(crate) started: MonotonicTime,
 }
 
 /// The stream between node and replicator. It keeps the order of messages in both directions.

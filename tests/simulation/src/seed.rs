@@ -39,6 +39,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
             options.with_consumers(),
             options.with_admin_scenario(),
             options.with_erasures(),
+            options.with_expiry(),
         ]
         .iter()
         .flatten()

@@ -11,6 +11,7 @@ use raftlog_application::entry::{Submission, SubmissionOperations};
 use raftlog_application::keys::IdempotencyDigest;
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_time::UnixMicros;
 
 use crate::machine::TICK;
@@ -64,6 +65,8 @@ pub(crate) struct SubmissionChecker {
     keys_appended: usize,
     /// The highest first index of any replicator that has served a lookup.
     dropped_before: OperationIndex,
+    /// The committed `$expire` operations.
+    pub(crate) expiry_records: BTreeMap<OperationIndex, ExpiryRecord>,
 }
 
 impl SubmissionChecker {
@@ -139,6 +142,20 @@ impl SubmissionChecker {
         indexes[..count].last().copied().unwrap_or_default()
     }
 
+    /// The cutoffs of a log that is committed up to this index.
+    pub(crate) fn cutoffs_at(&self, commit: OperationIndex) -> &ExpiryCutoffs {
+        static NONE: ExpiryCutoffs = ExpiryCutoffs::new();
+        let latest = self.expiry_records.range(..=commit).next_back();
+        latest.map_or(&NONE, |(_, record)| &record.cutoffs)
+    }
+
+    /// Whether an operation has expired in a log that is committed up to `commit`.
+    pub(crate) fn has_expired(&self, index: OperationIndex, commit: OperationIndex) -> bool {
+        self.cutoffs_at(commit)
+            .iter()
+            .any(|(prefix, cutoff)| index <= cutoff && self.subject_of(index).starts_with(prefix))
+    }
+
     /// The attributes of a committed operation.
     pub(crate) fn attributes_of(&self, index: OperationIndex) -> Option<&OperationAttributes> {
         self.attributes.get(&index)
@@ -202,7 +219,15 @@ impl SubmissionChecker {
         check_invariant(submission.time >= time, "time never goes back", || {
             format!("operation {first} has {:?} after {time:?}", submission.time)
         })?;
-        self.is_as_sent(first, submission)?;
+        match submission.operations.iter().next() {
+            Some((envelope, data)) if envelope.subject() == EXPIRE_SUBJECT => {
+                self.expiry_records.insert(
+                    first,
+                    ExpiryRecord::decode(first, &data).expect("a leader appends only valid records"),
+                );
+            }
+            _ => self.is_as_sent(first, submission)?,
+        }
         if let Some(stamp) = &submission.key {
             let time = submission.time;
             self.use_key(stamp.key, ObservedIdempotencyKey { first, time })?;
@@ -251,12 +276,18 @@ impl SubmissionChecker {
         } in &append.conditions
         {
             let last = self.last_of(subject, first);
-            check_invariant((last..first).contains(unchanged_since), "conditions hold", || {
-                format!(
-                    "submission {number} is committed at index {first} if {subject} is unchanged since {unchanged_since}, \
+            let cutoff = self.cutoffs_at(first).of_subject(subject);
+            let is_new = unchanged_since.0 == 0 && last <= cutoff;
+            check_invariant(
+                is_new || (last.max(cutoff)..first).contains(unchanged_since),
+                "conditions hold",
+                || {
+                    format!(
+                        "submission {number} is committed at index {first} if {subject} is unchanged since {unchanged_since}, \
                      and its last operation is {last}"
-                )
-            })?;
+                    )
+                },
+            )?;
         }
         check_invariant(!is_rejected, "refusals are final", || {
             format!("submission {number} was refused for good, and is committed at index {first}")
@@ -339,6 +370,10 @@ impl SubmissionChecker {
             rejection,
             ProposalRejection::ConditionTooOld { .. } | ProposalRejection::InvalidOperation(_)
         );
+        // Expiry makes a subject new again.
+        let may_change = may_change
+            || !self.expiry_records.is_empty()
+                && matches!(rejection, ProposalRejection::ConditionFailed { .. });
         if may_change && sent.has_overlapped {
             return Ok(());
         }
@@ -363,6 +398,7 @@ impl SubmissionChecker {
         Some(match rejection {
             ProposalRejection::ConditionFailed { subject, index } => {
                 self.last_of(subject, known.max(*index)) == *index
+                    && !self.has_expired(*index, known)
                     && conditions.any(|it| it.subject == *subject && it.unchanged_since < *index)
             }
             ProposalRejection::ConditionTooOld { first_index } => {
@@ -372,6 +408,10 @@ impl SubmissionChecker {
                 };
                 *first_index <= self.dropped_before && conditions.any(is_missed)
             }
+            ProposalRejection::ConditionExpired(cutoff) => conditions.any(|it| {
+                (OperationIndex(1)..*cutoff).contains(&it.unchanged_since)
+                    && *cutoff <= self.cutoffs_at(OperationIndex::MAX).of_subject(&it.subject)
+            }),
             ProposalRejection::InvalidOperation(_) => conditions.any(|it| it.unchanged_since > known),
             ProposalRejection::KeyReused(first) => self.at(*first).is_some_and(|found| {
                 let keys = found.key.as_ref().zip(append.key);

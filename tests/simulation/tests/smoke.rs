@@ -232,13 +232,22 @@ fn history_has_no_gap_in_any_course() {
 /// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
 #[test]
 fn erased_data_leave_every_file() {
-    const FIRST_SEEDS: &[u64] = &[16, 41];
-    let mut candidates = FIRST_SEEDS
+    run_until_covered("erasure:", &[16, 41], SimOptions::with_erasures);
+}
+
+#[test]
+fn expiry_loses_nothing_else_and_hides_nothing() {
+    run_until_covered("expiry:", &[], SimOptions::with_expiry);
+}
+
+/// Runs further clusters of seeds until each point of coverage with this prefix has occurred.
+fn run_until_covered(prefix: &str, first_seeds: &[u64], cluster_of: fn(&SimOptions) -> Option<SimOptions>) {
+    let mut candidates = first_seeds
         .iter()
         .copied()
         .chain(0..600)
-        .filter_map(|seed| SimOptions::draw(seed).with_erasures());
-    let is_expected = |seen: &CoveragePoint| seen.name().starts_with("erasure:");
+        .filter_map(|seed| cluster_of(&SimOptions::draw(seed)));
+    let is_expected = |seen: &CoveragePoint| seen.name().starts_with(prefix);
     let mut unseen: Vec<CoveragePoint> = CoveragePoint::ALL.iter().copied().filter(is_expected).collect();
     while !unseen.is_empty() {
         let options = candidates

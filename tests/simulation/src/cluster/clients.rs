@@ -216,6 +216,7 @@ impl SimCluster {
                 ProposalRejection::ConditionFailed { .. } => CoveragePoint::ConditionFailed,
                 ProposalRejection::ConditionTooOld { .. } => CoveragePoint::ConditionTooOld,
                 ProposalRejection::KeyReused(_) => CoveragePoint::KeyReused,
+                ProposalRejection::ConditionExpired(_) => CoveragePoint::ConditionExpired,
                 ProposalRejection::KeysFull => CoveragePoint::KeysFull,
                 ProposalRejection::Backpressure => CoveragePoint::RejectedBackpressure,
                 ProposalRejection::DiskFull => CoveragePoint::RejectedDiskFull,

@@ -125,6 +125,9 @@ impl SimCluster {
 
     /// Passes on a message of the node. The core is not polled.
     pub(super) fn control_consumers(&mut self, number: NodeNumber, control: ConsumersControl) {
+        if self.options.expires {
+            return self.control_expiry(number, control);
+        }
         if matches!(control, ConsumersControl::Begin(_)) {
             self.count_epoch(number);
         }
@@ -207,7 +210,7 @@ impl SimCluster {
         self.measure_volume();
     }
 
-    fn is_awake(&self, number: NodeNumber) -> bool {
+    pub(super) fn is_awake(&self, number: NodeNumber) -> bool {
         let pod = &self.pods[&number];
         pod.suspended.is_none() && pod.forged.is_none()
     }
@@ -297,7 +300,7 @@ impl SimCluster {
     }
 
     /// Faults for a checkpoint that is on its way to the node: no follower gets it, and the stream ends once it is appended.
-    fn disrupt_checkpoint(&mut self, number: NodeNumber) {
+    pub(super) fn disrupt_checkpoint(&mut self, number: NodeNumber) {
         if self.options.faults.contains_key(&SimFault::Partition) {
             self.isolate(number, self.options.election_timeout * 6);
         }

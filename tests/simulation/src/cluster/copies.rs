@@ -128,6 +128,9 @@ impl SimCluster {
     pub(super) fn check_copied(&mut self, number: NodeNumber, copied: &CopiedOperations) {
         self.count(CoveragePoint::HistoryCopied);
         for operation in copied.unpack().expect("the network changes no bytes") {
+            if operation.is_hole() {
+                self.count(CoveragePoint::HoleCopied);
+            }
             if operation.is_erased {
                 self.count(CoveragePoint::StubCopied);
             }

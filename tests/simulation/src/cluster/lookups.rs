@@ -36,17 +36,27 @@ impl SimCluster {
         }
         let found = held.map(|(first_index, commit)| {
             let searched_through = if self.one_in(2) { commit } else { lookup.through };
+            let cutoffs = self.cutoffs_of(number);
             let submissions = &mut self.invariants.submissions;
             submissions.searched_from(first_index);
             let last_indexes = lookup.conditions.iter().map(|condition| {
                 let last = submissions.last_of(&condition.subject, searched_through);
-                let counts = last > condition.unchanged_since && last >= first_index;
+                let counts = last
+                    > condition
+                        .unchanged_since
+                        .max(cutoffs.of_subject(&condition.subject))
+                    && last >= first_index;
                 if counts { last } else { OperationIndex(0) }
             });
             SubjectLookupResponse {
                 last_indexes: last_indexes.collect(),
                 first_index,
                 searched_through,
+                expired_through: lookup
+                    .conditions
+                    .iter()
+                    .map(|condition| cutoffs.of_subject(&condition.subject))
+                    .collect(),
             }
         });
         let is_disturbed = !self.has_healed() && self.one_in(self.options.late_lookup_of);

@@ -83,6 +83,11 @@ impl SimCluster {
         let is_attached = matches!(pod.machine.link, SimStateMachineConnection::Attached);
         let status = ExecutorStatus {
             connected: is_attached || !self.options.state_machine,
+            kind: if self.options.expires {
+                "none".into()
+            } else {
+                String::new()
+            },
             ..ExecutorStatus::default()
         };
         if let Some(stream) = pod.stream.id {

@@ -7,6 +7,7 @@ mod consumers;
 mod copies;
 mod erased_files;
 mod eraser;
+mod expiry;
 mod forgery;
 mod history;
 mod lookups;
@@ -49,6 +50,8 @@ use administrator::SimRetainAllPhase;
 use callers::SimBatchingClient;
 use consumers::SimClusterConsumers;
 use copies::SimPendingHistoryCopies;
+pub(crate) use expiry::SimExpiryReadResult;
+use expiry::SimExpiryWorkload;
 pub use measuring::CommitLatencyWorkload;
 pub(crate) use parking::SimParkingExecutor;
 pub(crate) use processes::PodProcessKind;
@@ -107,6 +110,7 @@ pub struct SimCluster {
     callers: SimBatchingClient,
     /// The consumers, in runs that have them.
     consumers: Option<SimClusterConsumers>,
+    expiry: SimExpiryWorkload,
     calls: ClientCallChecker,
     copies: SimPendingHistoryCopies,
     /// The last erasure that each member has reported as done.
@@ -201,6 +205,7 @@ impl SimCluster {
             writers: Vec::new(),
             callers: SimBatchingClient::new(),
             consumers: None,
+            expiry: SimExpiryWorkload::default(),
             calls: ClientCallChecker::default(),
             copies: SimPendingHistoryCopies::default(),
             erased_through: BTreeMap::new(),
@@ -262,22 +267,29 @@ impl SimCluster {
         for fault in cluster.options.faults.keys().copied().collect::<Vec<SimFault>>() {
             cluster.schedule_fault(fault);
         }
-        cluster.begin_clients();
-        cluster.begin_writers();
-        if cluster.options.consumers {
-            cluster.begin_consumers();
-        }
-        if cluster.options.admin_scenario.is_some() {
-            cluster.schedule_administrator();
-        }
-        if cluster.options.erases {
-            cluster.schedule_eraser();
-        }
+        cluster.begin_workloads();
         let end = cluster.now + cluster.options.safety;
         cluster
             .event_queue
             .add(end, SimEventTarget::Global, SimEvent::EndFaults);
         cluster
+    }
+
+    fn begin_workloads(&mut self) {
+        self.begin_clients();
+        self.begin_writers();
+        if self.options.consumers {
+            self.begin_consumers();
+        }
+        if self.options.admin_scenario.is_some() {
+            self.schedule_administrator();
+        }
+        if self.options.erases {
+            self.schedule_eraser();
+        }
+        if self.options.expires {
+            self.begin_expiry();
+        }
     }
 
     /// Prints the trace lines during the run.
@@ -302,6 +314,9 @@ impl SimCluster {
         self.inspect_disks();
         if let Some(consuming) = &self.consumers {
             self.coverage.add(&consuming.world.coverage);
+        }
+        if let Some(expiry) = &self.invariants.expiry {
+            self.coverage.add(&expiry.coverage);
         }
         SimRunOutcome {
             violation: self.violation,
@@ -392,6 +407,9 @@ impl SimCluster {
         if self.options.erases {
             self.observe_erasures(number);
         }
+        if self.options.expires {
+            self.observe_cutoffs(number);
+        }
     }
 
     fn handle_global_event(&mut self, event: SimEvent) {
@@ -400,6 +418,7 @@ impl SimCluster {
             SimEvent::WriterTurn(writer) => self.writer_turn(writer),
             SimEvent::AdministratorTurn => self.administrator_turn(),
             SimEvent::EraserTurn => self.eraser_turn(),
+            SimEvent::ExpiryTurn => self.expiry_turn(),
             SimEvent::CallersTurn => self.callers_turn(),
             SimEvent::ConsumersTurn => self.consumers_turn(),
             SimEvent::BreakStream(number) => self.break_stream(number),
@@ -437,6 +456,7 @@ impl SimCluster {
             && self.awaited_deadline().is_none()
             && self.awaited_output().is_none()
             && self.unfinished_erasure().is_none()
+            && self.unfinished_expiry().is_none()
     }
 
     fn has_caught_up(&self, number: NodeNumber) -> bool {
@@ -492,7 +512,7 @@ impl SimCluster {
             "{:?} after the last fault: {} operations are committed; pods that are behind: {}; pending operations of clients: \
              {clients:?}, of writers: {writers:?}; running with a forged log: {:?}; the level is still to be raised: {}; \
              a deadline without a tick: {:?}; an output that is not committed: {:?}; consumers: {:?}; \
-             an unfinished erasure: {:?}",
+             an unfinished erasure: {:?}; unfinished expiry: {:?}",
             self.liveness_limit(),
             self.invariants.operations(),
             behind.join(", "),
@@ -503,7 +523,8 @@ impl SimCluster {
             self.consumers
                 .as_ref()
                 .map(|consuming| consuming.world.is_delivered()),
-            self.unfinished_erasure()
+            self.unfinished_erasure(),
+            self.unfinished_expiry()
         )
     }
 

@@ -83,6 +83,7 @@ impl SimCluster {
                     reads: ReadIndexCounts::default(),
                     responses_forgotten: 0,
                     subjects: 0,
+                    started: now,
                 });
                 self.count(CoveragePoint::NodeStarted);
                 if suspect {
@@ -159,6 +160,7 @@ impl SimCluster {
             limits: self.options.bounds,
             feature_level_delay: self.options.feature_level_delay,
             bootstrap_wait: self.options.founding_wait,
+            expiry: self.expiry_policy(),
             retain_all: self.pods[&number].retaining.contains(&PodProcessKind::Node),
         }
     }

@@ -11,6 +11,7 @@ use raftlog_planted::without_bug;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{
     ExecutorSnapshotDescriptor, FromReplicator, LogOperation, NodeHandshake, PROTOCOL_VERSION, SnapshotChunk,
     ToReplicator,
@@ -80,7 +81,8 @@ impl SimCluster {
         let mut random = ChaCha8Rng::from_rng(&mut self.random);
         let mut replicator_disk =
             after_power_failure(&self.pods[&number].replicator_disk.content, &mut random);
-        let before = SimOnDiskOperations::of_replicator(number, &mut replicator_disk, &mut random)?;
+        let mut before = SimOnDiskOperations::of_replicator(number, &mut replicator_disk, &mut random)?;
+        before.fill_holes(|index| self.invariants.original(index));
         if before.after > contents.history_after || before.last() < contents.log.after {
             // The replicator was emptied since, for a new member or for an accepted loss.
             return Ok(());
@@ -128,19 +130,45 @@ impl SimCluster {
         let after = SimOnDiskOperations::of_replicator(number, &mut pair.replicator_disk, &mut pair.random)?;
         let shared = if differs { contents.log.after } else { common };
         let expected = expected_history(&contents, &before, shared);
-        for operation in &expected {
-            let index = operation.index;
-            ensure!(
-                after.get(index) == Some(operation),
-                "operation {index} is lost or has changed"
-            );
-        }
+        self.check_recovered(&after, pair.replicator.cutoffs(), &expected, shared)?;
         if expected.iter().any(|operation| operation.is_erased) {
             self.count(CoveragePoint::RecoveredWithStubs);
             self.finish_erasures(&mut pair, &expected)?;
         }
         if before.last() > last {
             self.count(CoveragePoint::RecoveredBehindReplicator);
+        }
+        Ok(())
+    }
+
+    /// The cutoffs of the old cluster may stay for the operations up to `shared`, and have to if they have left holes.
+    fn check_recovered(
+        &mut self,
+        kept: &SimOnDiskOperations,
+        cutoffs: &ExpiryCutoffs,
+        expected: &[LogOperation],
+        shared: OperationIndex,
+    ) -> anyhow::Result<()> {
+        let mut allowed = self
+            .invariants
+            .submissions
+            .cutoffs_at(OperationIndex::MAX)
+            .limited_to(shared);
+        for record in expected.iter().filter_map(LogOperation::expiry_record) {
+            allowed.merge(&record.cutoffs);
+        }
+        ensure!(allowed.includes(cutoffs), "{cutoffs:?} go beyond {allowed:?}");
+        for operation in expected {
+            let index = operation.index;
+            let has_expired = kept.get(index).is_some_and(LogOperation::is_hole)
+                && cutoffs.has_expired(index, operation.subject());
+            ensure!(
+                has_expired || kept.get(index) == Some(operation),
+                "operation {index} is lost or has changed"
+            );
+        }
+        if kept.operations.iter().any(LogOperation::is_hole) {
+            self.count(CoveragePoint::RecoveredWithHoles);
         }
         Ok(())
     }
@@ -152,7 +180,7 @@ impl SimCluster {
             .rfind(|operation| ErasureSelection::of(operation).is_some());
         let last = last.map_or(OperationIndex(0), |erasure| erasure.index);
         // A node waits for its consumers, which are not simulated in a recovered member.
-        let includes_node = !self.options.consumers;
+        let includes_node = !self.options.consumers && !self.options.expires;
         pair.run_until_erased(last, includes_node)?;
         let mask = mask_of(history);
         let of_replicator = secrets::on_disk(&pair.replicator_disk);

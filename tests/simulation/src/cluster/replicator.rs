@@ -47,6 +47,7 @@ impl SimCluster {
             SimEvent::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1),
             SimEvent::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
             SimEvent::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
+            SimEvent::ExpiryFound(result) => self.expiry_found(number, *result),
             SimEvent::Wake => replicator.handle(ReplicatorCoreEvent::Wake),
             SimEvent::Read(id) => replicator.handle(ReplicatorCoreEvent::ReadIndex { id: ReadIndexId(id) }),
             _ => {}
@@ -93,6 +94,7 @@ impl SimCluster {
         if let ToReplicator::Consumers(control) = said {
             self.control_consumers(number, control);
             self.serve_consumers(number);
+            self.serve_expiry(number);
             return;
         }
         let life = pod.replicator_incarnation;
@@ -472,12 +474,16 @@ impl SimCluster {
     ) {
         if self.options.erases {
             self.check_masked(&operations, commit);
+            self.check_holes(number, &operations);
         }
         if id.0 >= FIRST_FETCH {
             self.fetched_for_consumers(id, &operations);
         } else if id.0 > COPY_FETCHES_AFTER {
             self.fetched_for_copy(number, id, operations);
-        } else if let Some(operation) = operations.first().filter(|first| !first.is_erased) {
+        } else if let Some(operation) = operations
+            .first()
+            .filter(|first| !first.is_erased && !first.is_hole())
+        {
             let verdict = self
                 .invariants
                 .acknowledged(&operation.data, OperationIndex(id.0));

@@ -339,6 +339,7 @@ impl SimCluster {
             | Err(
                 ProposalRejection::ConditionFailed { .. }
                 | ProposalRejection::ConditionTooOld { .. }
+                | ProposalRejection::ConditionExpired(_)
                 | ProposalRejection::InvalidOperation(_)
                 | ProposalRejection::KeyReused(_)
                 | ProposalRejection::SequenceReused(_),

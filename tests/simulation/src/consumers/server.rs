@@ -215,6 +215,7 @@ impl ConsumerCoreWithOracle {
                 self.epoch.is_full = *is_full;
             }
             ConsumersControl::Committed => self.epoch.awaits_commit = false,
+            ConsumersControl::ReviewExpiry(_) => {}
             ConsumersControl::Handover => self.begin_handover(),
         }
         let result = self.core.control(now, control);
@@ -568,6 +569,8 @@ impl ConsumerCoreWithOracle {
                     self.reads.retain(|earlier| !(is_scan(earlier) && is_scan(&read)));
                     self.reads.push(read);
                 }
+                // These runs have no rules.
+                ConsumerEffect::Expiry(_) => {}
                 ConsumerEffect::CancelReads(generation) => {
                     self.reads.retain(|read| read.generation != generation);
                 }
