@@ -547,6 +547,24 @@ tests:
           - {labels: '{alertname="RaftConsumerNearRetention", consumer="late"}', value: 23}
           - {labels: '{alertname="RaftConsumerStalled", consumer="full"}', value: 23}
 
+  - name: the pool of open queues fills
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_consumer_pool_used_ratio{raftcluster="a", pod="a-0", consumer="stuck"}', values: '0.79x9 0.8x20'}
+      - {series: 'raftlog_consumer_pool_used_ratio{raftcluster="a", pod="a-0", consumer="fine"}', values: '0x30'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: RaftConsumerPoolFilling, exp_alerts: []}
+      - eval_time: 16m
+        alertname: RaftConsumerPoolFilling
+        exp_alerts:
+          - exp_labels: {raftcluster: a, consumer: stuck, severity: warning}
+            exp_annotations:
+              summary: Consumer stuck of cluster a is running out of open queues
+              description: >-
+                The pool of open queues is 80% full for consumer stuck of cluster a. At 100%, its healthy subjects wait too. Run
+                raftctl explain, which says why its queues are stuck.
+              runbook_url: docs/runbooks.md#raftconsumerpoolfilling
+
   # The clock of node 2 is corrected after three minutes.
   - name: a clock is behind
     interval: 1m

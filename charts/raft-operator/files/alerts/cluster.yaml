@@ -408,6 +408,19 @@ groups:
             which says whether the consumer is behind, is paused, or waits for its delay.
           runbook_url: docs/runbooks.md#raftconsumernearretention
 
+      - alert: RaftConsumerPoolFilling
+        expr: max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_pool_used_ratio[3m])) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Consumer {{ $labels.consumer }} of cluster {{ $labels.raftcluster }} is running out of open queues
+          description: >-
+            The pool of open queues is {{ $value | humanizePercentage }} full for consumer {{ $labels.consumer }} of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}. At 100%, its healthy subjects wait
+            too. Run raftctl explain, which says why its queues are stuck.
+          runbook_url: docs/runbooks.md#raftconsumerpoolfilling
+
       - alert: RaftConsumerStalled
         expr: max by (namespace, raftcluster, consumer, reason) (last_over_time(raftlog_consumer_stalled[3m])) == 1
         for: 5m

@@ -21,6 +21,15 @@ pub(crate) fn lines(observed: &ObservedConsumer) -> Vec<String> {
     let long = longest_leased(observed).filter(is_long);
     let mut lines = blockers(observed);
     lines.extend(long.map(|queue| format!("leased at {}", lease(observed, queue))));
+    let status = observed.status();
+    if status.pooled_queues > 0 {
+        lines.push(format!(
+            "takes {} in the pool of open queues, which has {} of {} in use",
+            count(status.pooled_queues.into(), "place"),
+            status.pool_used,
+            status.pool_size
+        ));
+    }
     lines
 }
 

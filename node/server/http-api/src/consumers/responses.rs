@@ -164,6 +164,9 @@ impl<'a> ConsumerJson<'a> {
                 .and_then(|it| it.longest_leased.as_ref())
                 .map(ConsumerQueueJson::of),
             unserved_queues: status.unserved_queues,
+            pooled_queues: status.pooled_queues,
+            pool_used: status.pool_used,
+            pool_size: status.pool_size,
             unserved: causes
                 .and_then(|it| it.unserved.as_ref())
                 .map(ConsumerFilterJson::of),

@@ -86,6 +86,15 @@ pub struct ConsumerJson<'a> {
     /// Ready queues that none of the present workers has in its filter.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) unserved_queues: u32,
+    /// The places that this consumer takes in the pool of open queues, beyond its share. It may take four fifths of the pool.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) pooled_queues: u32,
+    /// The places that all consumers take in the pool.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) pool_used: u32,
+    /// The places that the pool has; 0 while it is closed.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) pool_size: u32,
     /// The entries of the filter that none of the present workers has; null if there are none, or no workers.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) unserved: Option<ConsumerFilterJson<'a>>,
