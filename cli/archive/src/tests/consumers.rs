@@ -193,6 +193,27 @@ fn without_workers() -> StoredConsumers {
 }
 
 #[test]
+fn dormant_queues_span_entries_and_forget_their_waits_too() {
+    let mut all = with_workers();
+    let rows = &mut all.get_mut("c").unwrap().rows;
+    for (number, like) in (0..6_000).zip(["a", "b", "c"].into_iter().cycle()) {
+        let extent = Some(stored::StoredQueueExtent { span: 2, depth: 1 });
+        rows.insert(
+            format!("{number:0200}").into(),
+            StoredQueueRow {
+                extent,
+                ..rows[like].clone()
+            },
+        );
+    }
+    assert_eq!(all["c"].to_changes(&"c".into()).count(), 2);
+    let mut table = consumers::table(&all);
+    table.apply(&table.changes_to_forget_workers().unwrap());
+    all.values_mut().for_each(StoredConsumer::forget_workers);
+    assert!(stored::decode(&table).unwrap() == all);
+}
+
+#[test]
 fn first_entry_of_a_new_cluster_forgets_leases_waits_and_updates() {
     let before = ReplicatedState {
         table: consumers::table(&with_workers()),

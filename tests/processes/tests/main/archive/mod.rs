@@ -8,6 +8,7 @@ mod flags;
 mod level_3;
 mod level_5;
 mod many_headers;
+mod queue_pool;
 mod repairs;
 mod rewinds;
 
