@@ -150,12 +150,7 @@ impl<'a> ConsumerStatusView<'a> {
 
     fn causes(&self, context: &ConsumerContext) -> v1::ConsumerCauses {
         let oldest_failing = self.failing_queues().min_by_key(|it| it.oldest.next);
-        let leased = self
-            .backlog
-            .queues
-            .all()
-            .iter()
-            .filter(|(_, queue)| queue.is_leased());
+        let leased = self.backlog.queues.all().filter(|(_, queue)| queue.is_leased());
         let longest_leased =
             leased.min_by_key(|(_, queue)| queue.running_lease().map(|lease| lease.grant.since));
         let postponed = self

@@ -61,7 +61,7 @@ impl<'a> StoredConsumerView<'a> {
             .backlog
             .queues
             .all()
-            .values()
+            .map(|(_, queue)| queue)
             .filter(|queue| queue.has_stored_failure());
         let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
         failed.sort_unstable();

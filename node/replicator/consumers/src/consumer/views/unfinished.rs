@@ -92,9 +92,11 @@ impl<'a> UnfinishedOperationsView<'a> {
 
     /// The subject and the next index of each active queue that may have operations of the prefix.
     fn active_queues(&self, prefix: &str) -> impl Iterator<Item = (&str, OperationIndex)> {
-        with_prefix(self.backlog.queues.all(), self.settings.queue_of(prefix))
+        self.backlog
+            .queues
+            .with_prefix(self.settings.queue_of(prefix))
             .filter(|(_, queue)| queue.next <= queue.last)
-            .map(|(subject, queue)| (subject, queue.next))
+            .map(|(subject, queue)| (&**subject, queue.next))
     }
 
     /// Ranges that together have the unfinished operations of the prefix after `after`, up to `through`.

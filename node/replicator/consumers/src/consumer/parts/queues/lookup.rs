@@ -86,7 +86,7 @@ impl ActiveDeliveryQueueTable {
     }
 
     fn active_cohorts(&self) -> impl Iterator<Item = QueueCohort<'_>> {
-        self.by_subject.iter().map(|(subject, queue)| QueueCohort {
+        self.all().map(|(subject, queue)| QueueCohort {
             subject,
             oldest: Cow::Borrowed(queue),
             count: 1,

@@ -5,7 +5,8 @@
 mod lookup;
 mod tiers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use raftlog_time::MonotonicTime;
@@ -137,7 +138,9 @@ impl DeliveryQueueIndexEntry {
 #[derive(Debug, Default)]
 pub(crate) struct ActiveDeliveryQueueTable {
     /// If the order is `log`, the only queue has the empty string as its subject, whatever subjects its operations have.
-    by_subject: BTreeMap<Arc<str>, OpenQueue>,
+    by_subject: HashMap<Arc<str>, Box<OpenQueue>>,
+    /// The keys of `by_subject`, whose own order is random, and must not affect the core's effects.
+    subjects: BTreeSet<Arc<str>>,
     lists: [BTreeSet<(u64, Arc<str>)>; DeliveryQueueSchedulingClass::Held as usize + 1],
     /// The subject of each lease's queue, by the number of the lease.
     by_lease: BTreeMap<u64, Arc<str>>,
@@ -159,14 +162,24 @@ pub(crate) struct ActiveDeliveryQueueTable {
 }
 
 impl ActiveDeliveryQueueTable {
-    /// The active queues.
-    pub(crate) fn all(&self) -> &BTreeMap<Arc<str>, OpenQueue> {
-        &self.by_subject
+    /// The active queues, by subject.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&Arc<str>, &OpenQueue)> {
+        self.with_prefix("")
+    }
+
+    /// The active queues whose subjects have this prefix.
+    pub(crate) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&Arc<str>, &OpenQueue)> {
+        let later = self
+            .subjects
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        later
+            .take_while(move |subject| subject.starts_with(prefix))
+            .map(|subject| (subject, &*self.by_subject[subject]))
     }
 
     /// An active queue. [`Self::find`] also knows dormant ones.
     pub(crate) fn get(&self, subject: &str) -> Option<&OpenQueue> {
-        self.by_subject.get(subject)
+        self.by_subject.get(subject).map(Box::as_ref)
     }
 
     pub(crate) fn list(&self, list: DeliveryQueueSchedulingClass) -> &BTreeSet<(u64, Arc<str>)> {
@@ -204,10 +217,7 @@ impl ActiveDeliveryQueueTable {
 
     /// The subjects of the active queues that meet a condition.
     pub(crate) fn select(&self, condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
-        let selected = self
-            .by_subject
-            .iter()
-            .filter(|(subject, queue)| condition(subject, queue));
+        let selected = self.all().filter(|(subject, queue)| condition(subject, queue));
         selected.map(|(subject, _)| Arc::clone(subject)).collect()
     }
 
@@ -248,7 +258,8 @@ impl ActiveDeliveryQueueTable {
             DeliveryQueueIndexEntry::default(),
             DeliveryQueueIndexEntry::of(&queue),
         );
-        let replaced = self.by_subject.insert(Arc::clone(subject), queue);
+        let replaced = self.by_subject.insert(Arc::clone(subject), Box::new(queue));
+        self.subjects.insert(Arc::clone(subject));
         assert!(replaced.is_none(), "a subject has one queue");
     }
 
@@ -262,7 +273,8 @@ impl ActiveDeliveryQueueTable {
     }
 
     fn remove_active(&mut self, subject: &Arc<str>) -> Option<OpenQueue> {
-        let queue = self.by_subject.remove(subject)?;
+        let queue = *self.by_subject.remove(subject)?;
+        self.subjects.remove(subject);
         self.active_footprint = self.active_footprint.without(subject);
         self.update(
             subject,
