@@ -12,6 +12,7 @@ use raftlog_executors::{
     AwaitedExecutionResults, ExecutorCommandError, ExecutorLogSource, ParkedOperationsPage,
 };
 use raftlog_history::committed::{CommittedLog, LogClusterLineage, LogReadError};
+use raftlog_history::reader::mask_expired;
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_history::{ErasureAuditStatus, OperationFetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
@@ -417,7 +418,7 @@ impl ExecutorLogSource for ReplicatorCoreHandle {
         bytes_max: usize,
     ) -> Option<Result<Vec<LogOperation>, OperationFetchError>> {
         let fetched = self.fetch(from, to, bytes_max).await.ok()?;
-        Some(fetched.map(|(operations, _)| operations))
+        Some(fetched.map(|(operations, _)| mask_expired(operations, &self.cutoffs.borrow())))
     }
 }
 

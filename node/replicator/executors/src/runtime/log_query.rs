@@ -91,8 +91,14 @@ fn operation(
     let found = operations
         .into_iter()
         .next()
-        .filter(|found| found.index == index)
+        .filter(|found| found.first_index() == index)
         .expect("a committed operation is either held or compacted");
+    if found.is_hole() {
+        return Err(rejection(
+            QueryRejectionKind::OutOfRange,
+            format!("operation {index} has expired: only an archive may still have it"),
+        ));
+    }
     match found.data.len() {
         0..=RESULT_BYTES_MAX => Ok(found.data),
         bytes => Err(rejection(
