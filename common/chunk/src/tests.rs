@@ -4,6 +4,7 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::hole::push_joining_holes;
 use raftlog_time::UnixMicros;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -78,13 +79,16 @@ fn head_page_and_block_lead_to_an_operation() {
 
 #[test]
 fn every_changed_bit_and_every_missing_end_is_noticed() {
-    let bytes = chunk(&orders(100)).unwrap();
-    for at in 0..bytes.len() {
-        assert_eq!(decode(&bytes.slice(..at)), Err(ChunkCorruption::Truncated));
-        for bit in 0..8 {
-            let mut changed = bytes.to_vec();
-            changed[at] ^= 1 << bit;
-            assert!(verify(&changed).is_err(), "bit {bit} of byte {at}");
+    let dense = chunk(&orders(100)).unwrap();
+    let with_holes = expire(&dense, &cutoff("orders/", 50)).unwrap().rewritten.unwrap();
+    for bytes in [dense, with_holes] {
+        for at in 0..bytes.len() {
+            assert_eq!(decode(&bytes.slice(..at)), Err(ChunkCorruption::Truncated));
+            for bit in 0..8 {
+                let mut changed = bytes.to_vec();
+                changed[at] ^= 1 << bit;
+                assert!(verify(&changed).is_err(), "bit {bit} of byte {at}");
+            }
         }
     }
 }
@@ -175,4 +179,47 @@ fn mask_of(selection: ErasureSelection) -> ErasureMask {
         through: u64::MAX,
         ..selection
     }])
+}
+
+fn cutoff(prefix: &str, index: u64) -> ExpiryCutoffs {
+    ExpiryCutoffs::from_iter([(prefix, OperationIndex(index))])
+}
+
+#[test]
+fn holes_join_across_blocks_and_chunks_and_keep_their_cutoffs() {
+    let written = orders(6_000);
+    let mut cutoffs = cutoff("orders/", 4_000);
+    cutoffs.raise("orders/3", OperationIndex(6_000));
+    let mut expected = Vec::new();
+    for mut operation in written.clone() {
+        if cutoffs.has_expired(operation.index, operation.subject()) {
+            operation.expire();
+        }
+        push_joining_holes(&mut expected, operation);
+    }
+    let mut later = ChunkBuilder::after(written[2_999].position());
+    for operation in &written[3_000..] {
+        later.push(operation.clone()).unwrap();
+    }
+    let [first, second] = [chunk(&written[..3_000]), later.finish(7)]
+        .map(|old| expire(&old.unwrap(), &cutoffs).unwrap().rewritten.unwrap());
+    assert!(first.len() < 300, "{} bytes", first.len());
+    assert_eq!(merge(&second, &first), Ok(None));
+    let merged = merge(&first, &second).unwrap().unwrap();
+    let again = expire(&merged, &cutoffs).unwrap();
+    assert_eq!(
+        (again.rewritten, again.remaining),
+        (None, cutoff("orders/", 6_000))
+    );
+
+    let mask = mask_of(ErasureSelection {
+        indexes: [4_000, 4_001].into(),
+        ..ErasureSelection::default()
+    });
+    mask.apply(&mut expected);
+    let (head, operations) = decode(&rewrite(&merged, &mask).unwrap().unwrap()).unwrap();
+    assert_eq!(operations[2].expired_operations, 3_998);
+    assert!(operations == expected);
+    assert_eq!(head.cutoffs, cutoffs);
+    assert_eq!(chunk(&expected), Err(ChunkCorruption::Cutoffs));
 }

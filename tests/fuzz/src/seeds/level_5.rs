@@ -24,6 +24,7 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ("archive", "segment-with-hole", segment_with_hole()),
         ("consumers", "handed-over", handed_over()),
         ("consumers", "inherited", inherited()),
+        ("history", "hole", history::seed_with_hole()),
         ("history", "short", history::seed(b"paid")),
         ("history", "compressed", history::seed(&b"paid".repeat(100))),
     ]

@@ -5,6 +5,7 @@ mod crashes;
 mod erasure;
 mod execution;
 mod executor;
+mod expiry;
 mod history;
 mod identity;
 mod leadership;

@@ -23,7 +23,7 @@ use crate::core::{
     ToReplicator,
 };
 
-fn fork_at(operation: &LogOperation) -> HistoryForkPoint {
+pub(super) fn fork_at(operation: &LogOperation) -> HistoryForkPoint {
     HistoryForkPoint {
         cluster: cluster(2),
         index: operation.index,
@@ -44,7 +44,10 @@ fn empty_disk() -> MemoryDisk {
     MemoryDisk::new(64 << 20)
 }
 
-fn continue_after(fixture: &mut ReplicatorFixture, fork: HistoryForkPoint) -> TruncateAtForkOutcome {
+pub(super) fn continue_after(
+    fixture: &mut ReplicatorFixture,
+    fork: HistoryForkPoint,
+) -> TruncateAtForkOutcome {
     let mut old = std::mem::replace(&mut fixture.disk, empty_disk());
     let fsyncs = old.fsyncs();
     let kept = keep(&mut old, &mut fixture.disk, fork).unwrap();

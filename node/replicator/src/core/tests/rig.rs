@@ -100,7 +100,7 @@ pub(super) struct ReplicatorFixture {
     pub(super) disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     /// Pending compression jobs, which run once the disk is idle.
     compressions: VecDeque<raftlog_history::ChunkCompressionJob>,
-    search: Option<raftlog_history::ErasureChunkSearch>,
+    pub(super) search: Option<raftlog_history::ErasureChunkSearch>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<LogOperation>>,
     /// The last operation that was handed out, and what that was when a copy was last requested.

@@ -16,10 +16,10 @@ use crate::core::{
     ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
-const NODE_RETAINS: ToReplicator = ToReplicator::SealHistory { retain_all: true };
+pub(super) const NODE_RETAINS: ToReplicator = ToReplicator::SealHistory { retain_all: true };
 const NODE_DROPS: ToReplicator = ToReplicator::SealHistory { retain_all: false };
 
-fn config(chunk_operations: u64) -> ReplicatorCoreConfig {
+pub(super) fn config(chunk_operations: u64) -> ReplicatorCoreConfig {
     let log = ReplicatorLogConfig {
         retain_all: true,
         cache_bytes: 0,
@@ -43,7 +43,7 @@ pub(super) fn events(word: &str, count: u64) -> Vec<LogOperation> {
     (1..=count).map(next).collect()
 }
 
-fn connect(fixture: &mut ReplicatorFixture, message: ToReplicator) -> ReplicatorStreamId {
+pub(super) fn connect(fixture: &mut ReplicatorFixture, message: ToReplicator) -> ReplicatorStreamId {
     let stream = fixture.started(
         ReplicatorStartAction::TruncateTo(fixture.core.status().commit.index),
         0,

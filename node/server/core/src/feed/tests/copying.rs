@@ -216,3 +216,22 @@ fn a_submission_may_take_many_answers_before_it_is_committed() {
         });
     }
 }
+
+#[test]
+fn a_hole_may_end_after_its_range_and_after_the_target() {
+    let mut copier = HistoryBackfillFixture::up_to(100);
+    let [first, second] = copier.poll().try_into().unwrap();
+    copier.respond(&second, 65..=100);
+    let end = raftlog_replicate_log::OperationPosition {
+        index: OperationIndex(120),
+        ..Default::default()
+    };
+    let hole = LogOperation::hole(first.first, end, raftlog_time::UnixMicros(1));
+    let cutoffs = [("jobs/", end.index)].into_iter().collect();
+    let copied = raftlog_replicate_log::CopiedOperations::with_cutoffs(&[hole], end.index, &cutoffs);
+    copier.feed.copied(first.id, copied);
+    assert_eq!(copier.poll(), []);
+    assert_eq!(copier.fed, (1..=120).collect::<Vec<_>>());
+    copier.confirm(120);
+    assert!(copier.has_ended);
+}
