@@ -1204,8 +1204,10 @@ pub enum ExpiryObstacleKind {
     NoEventStore = 2,
     /// An archiver that does not support feature level 6 has called recently.
     OldArchiver = 3,
-    /// The leader's replicator is not connected, or has not reported yet.
+    /// The leader waits for the report of a replicator.
     NoReplicator = 4,
+    /// The disks are still full, although expiry has used its part of their reserves.
+    ReserveUsed = 5,
 }
 impl ExpiryObstacleKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1219,6 +1221,7 @@ impl ExpiryObstacleKind {
             Self::NoEventStore => "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE",
             Self::OldArchiver => "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER",
             Self::NoReplicator => "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR",
+            Self::ReserveUsed => "EXPIRY_OBSTACLE_KIND_RESERVE_USED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1229,6 +1232,7 @@ impl ExpiryObstacleKind {
             "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE" => Some(Self::NoEventStore),
             "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER" => Some(Self::OldArchiver),
             "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR" => Some(Self::NoReplicator),
+            "EXPIRY_OBSTACLE_KIND_RESERVE_USED" => Some(Self::ReserveUsed),
             _ => None,
         }
     }

@@ -92,8 +92,10 @@ const (
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE ExpiryObstacleKind = 2
 	// An archiver that does not support feature level 6 has called recently.
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER ExpiryObstacleKind = 3
-	// The leader's replicator is not connected, or has not reported yet.
+	// The leader waits for the report of a replicator.
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_NO_REPLICATOR ExpiryObstacleKind = 4
+	// The disks are still full, although expiry has used its part of their reserves.
+	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_RESERVE_USED ExpiryObstacleKind = 5
 )
 
 // Enum value maps for ExpiryObstacleKind.
@@ -104,6 +106,7 @@ var (
 		2: "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE",
 		3: "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER",
 		4: "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR",
+		5: "EXPIRY_OBSTACLE_KIND_RESERVE_USED",
 	}
 	ExpiryObstacleKind_value = map[string]int32{
 		"EXPIRY_OBSTACLE_KIND_UNSPECIFIED":    0,
@@ -111,6 +114,7 @@ var (
 		"EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE": 2,
 		"EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER":   3,
 		"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR":  4,
+		"EXPIRY_OBSTACLE_KIND_RESERVE_USED":   5,
 	}
 )
 
@@ -2492,13 +2496,14 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x03\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x04\x12\x0f\n" +
 	"\vROLE_LEADER\x10\x05\x12\x10\n" +
-	"\fROLE_LEARNER\x10\x06*\xda\x01\n" +
+	"\fROLE_LEARNER\x10\x06*\x81\x02\n" +
 	"\x12ExpiryObstacleKind\x12$\n" +
 	" EXPIRY_OBSTACLE_KIND_UNSPECIFIED\x10\x00\x12&\n" +
 	"\"EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL\x10\x01\x12'\n" +
 	"#EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE\x10\x02\x12%\n" +
 	"!EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER\x10\x03\x12&\n" +
-	"\"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR\x10\x04*\xe8\x01\n" +
+	"\"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR\x10\x04\x12%\n" +
+	"!EXPIRY_OBSTACLE_KIND_RESERVE_USED\x10\x05*\xe8\x01\n" +
 	"\x11PrefixExpiryState\x12#\n" +
 	"\x1fPREFIX_EXPIRY_STATE_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dPREFIX_EXPIRY_STATE_ANNOUNCED\x10\x01\x12\x1f\n" +

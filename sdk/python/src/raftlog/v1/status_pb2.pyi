@@ -62,7 +62,9 @@ class _ExpiryObstacleKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Ex
     EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER: _ExpiryObstacleKind.ValueType  # 3
     """An archiver that does not support feature level 6 has called recently."""
     EXPIRY_OBSTACLE_KIND_NO_REPLICATOR: _ExpiryObstacleKind.ValueType  # 4
-    """The leader's replicator is not connected, or has not reported yet."""
+    """The leader waits for the report of a replicator."""
+    EXPIRY_OBSTACLE_KIND_RESERVE_USED: _ExpiryObstacleKind.ValueType  # 5
+    """The disks are still full, although expiry has used its part of their reserves."""
 
 class ExpiryObstacleKind(_ExpiryObstacleKind, metaclass=_ExpiryObstacleKindEnumTypeWrapper): ...
 
@@ -74,7 +76,9 @@ EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE: ExpiryObstacleKind.ValueType  # 2
 EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER: ExpiryObstacleKind.ValueType  # 3
 """An archiver that does not support feature level 6 has called recently."""
 EXPIRY_OBSTACLE_KIND_NO_REPLICATOR: ExpiryObstacleKind.ValueType  # 4
-"""The leader's replicator is not connected, or has not reported yet."""
+"""The leader waits for the report of a replicator."""
+EXPIRY_OBSTACLE_KIND_RESERVE_USED: ExpiryObstacleKind.ValueType  # 5
+"""The disks are still full, although expiry has used its part of their reserves."""
 Global___ExpiryObstacleKind: _TypeAlias = ExpiryObstacleKind  # noqa: Y015
 
 class _PrefixExpiryState:
