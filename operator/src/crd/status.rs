@@ -64,7 +64,7 @@ pub struct RaftClusterStatus {
     /// The archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
-    /// New or shorter rules of spec.expire that are in their grace period.
+    /// The rules of spec.expire that wait for a grace period: new or shorter ones, and others that will remove operations at its end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub announced_expiry: Vec<AnnouncedExpiryStatus>,
     /// Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,

@@ -1,9 +1,9 @@
-//! Conditions `ExpiryPending` and `ExpiryHeldBack`, and the rules in their grace period. The leader's rules apply, so all come from its
-//! status, which has no subjects.
+//! Conditions `ExpiryPending` and `ExpiryHeldBack`, and the rules in their grace period. They come from the statuses of nodes,
+//! which have no subjects.
 
 use kube::ResourceExt as _;
 use raftlog_health::words;
-use raftlog_proto::v1::{ExpiryStatus, PrefixExpiry, PrefixExpiryState};
+use raftlog_proto::v1::{ExpiryStatus, NodeStatus, PrefixExpiry, PrefixExpiryState};
 
 use super::ClusterStatusContext;
 use crate::controller::report::condition::{EXPIRY_HELD_BACK, EXPIRY_PENDING, StatusConditionValue};
@@ -37,10 +37,11 @@ impl ClusterStatusContext<'_> {
     pub(super) fn expiry_pending(&self) -> StatusConditionValue {
         let pending =
             |reason, message: String| StatusConditionValue::new(EXPIRY_PENDING, true, reason, message);
-        if let Some(rules) = self.differing_rules() {
+        let differing = self.pods_with(|status| self.has_other_rules(status));
+        if !differing.is_empty() {
             let message = format!(
-                "the leader applies {rules} instead of spec.expire, until the pods restart with images of 0.5.0 or later: see \
-                 Progressing and status.images"
+                "the rules differ from spec.expire in {differing}, and the leader's rules apply: see Progressing for the restart of these \
+                 pods, whose images must be of 0.5.0 or later"
             );
             return pending("RulesDiffer", message);
         }
@@ -92,7 +93,12 @@ impl ClusterStatusContext<'_> {
                 operations: index(prefix.next_operations?),
             })
         };
+        // A rule that is not new may still remove much at once, as after a restore.
+        let waiting = self
+            .prefixes_in(PrefixExpiryState::Waiting)
+            .filter(|prefix| prefix.next_operations != Some(0));
         self.prefixes_in(PrefixExpiryState::Announced)
+            .chain(waiting)
             .filter_map(describe)
             .collect()
     }
@@ -114,25 +120,14 @@ impl ClusterStatusContext<'_> {
         }
     }
 
-    /// The leader's rules as text, unless they are those of the spec, or come from `spec.env`.
-    fn differing_rules(&self) -> Option<String> {
-        self.raft.leader?;
+    /// Whether the rules of a node are neither those of the spec, nor come from `spec.env`.
+    fn has_other_rules(&self, status: &NodeStatus) -> bool {
         let spec = &self.desired.cluster.spec;
         let is_by_variable =
             spec.expire.is_empty() && spec.env.iter().any(|variable| variable.name == EXPIRE_VARIABLE);
-        let applied = self
-            .leader_expiry()
-            .map(|expiry| expiry.configured_rules.as_slice())
-            .unwrap_or_default();
-        if is_by_variable || parse_rules(applied) == parse_rules(spec.expire.iter().map(ExpiryRuleSpec::text))
-        {
-            return None;
-        }
-        Some(if applied.is_empty() {
-            "no rules".to_owned()
-        } else {
-            excerpt(&applied.join(", "))
-        })
+        let configured = status.expiry.iter().flat_map(|expiry| &expiry.configured_rules);
+        !is_by_variable
+            && parse_rules(configured) != parse_rules(spec.expire.iter().map(ExpiryRuleSpec::text))
     }
 
     /// `None` without a leader, and if that has no rules.

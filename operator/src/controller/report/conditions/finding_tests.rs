@@ -7,7 +7,8 @@ use raftlog_health::{
 };
 use raftlog_proto::v1::{
     ExecutionPace, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, HistoryState, NodeStatus,
-    NotReadyKind, NotReadyReason, ParkingStatus, ReplicatorStatus, Role, UnreachableMember,
+    NotReadyKind, NotReadyReason, ParkingStatus, PrefixExpiry, PrefixExpiryState, ReplicatorStatus, Role,
+    UnreachableMember,
 };
 
 use super::tests::states;
@@ -148,6 +149,11 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
         OutputsDiffer => "StateDiverged=true OutputsDiffer", |it| it.executor().differing_output_index = 7;
         ValuesDropped => "StateDiverged=true ValuesDropped", |it| it.executor().dropped_fields.push("balance".into());
 
+        ExpiryAnnounced => "ExpiryPending=true Announced", |it| it.expiring_prefix().set_state(PrefixExpiryState::Announced);
+        ExpiryBlocked => "Degraded=true ExpiryBlocked", |it| it.expiring_prefix().set_state(PrefixExpiryState::TooManyPrefixes);
+        ExpiryHeldBack => "ExpiryHeldBack=true Consumer", |it| it.expiring_prefix().hold.get_or_insert_default().held_milliseconds = 61_000;
+        ExpiryRulesDiffer => "ExpiryPending=true RulesDiffer", |it| it.node(3).expiry = Some(RaftClusterFixture::active_expiry());
+
         RetentionDiffers => "HistoryIncomplete=true SettingsDiffer", |it| it.world.retain_from(3, 1);
         ChunkDamaged => "HistoryIncomplete=true ChunkDamaged", |it| it.set_history(&[3], HistoryState::Damaged);
         HistoryCopying => "HistoryIncomplete=true Copying", |it| it.set_history(&[3], HistoryState::Copying);
@@ -244,6 +250,16 @@ impl HealthFindingFixture {
 
     fn parking(&mut self) -> &mut ParkingStatus {
         self.executor().parking.get_or_insert_default()
+    }
+
+    /// Gives the cluster a rule, and returns the leader's report on it.
+    fn expiring_prefix(&mut self) -> &mut PrefixExpiry {
+        self.world
+            .set_spec("replicas: 3\nexpire: [{prefix: jobs/, after: 1m}]");
+        for node in NODES {
+            self.node(node).expiry = Some(RaftClusterFixture::active_expiry());
+        }
+        &mut self.node(1).expiry.as_mut().unwrap().prefixes[0]
     }
 
     fn set_pace(&mut self, pace: ExecutionPace) {
