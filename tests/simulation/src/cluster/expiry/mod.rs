@@ -4,6 +4,7 @@
 mod clients;
 mod cores;
 mod log;
+mod readers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::expiry::{ExpiryChecker, GRACE, NOTHING_LOST, NOTHING_MISSED, check_ho
 use crate::violation::check_invariant;
 use cores::SimExpiringConsumers;
 pub(crate) use cores::SimExpiryReadResult;
+use readers::SimExpiryReader;
 
 /// The longest time between two turns.
 const TURN_MAX: Duration = Duration::from_millis(300);
@@ -45,6 +47,7 @@ pub(super) struct SimExpiryWorkload {
     /// The rules that a node gets at its next start.
     rules: ExpiryRules,
     cores: BTreeMap<NodeNumber, SimExpiringConsumers>,
+    readers: BTreeMap<NodeNumber, SimExpiryReader>,
     last_call: u64,
 }
 
@@ -76,6 +79,7 @@ impl SimCluster {
         // A replicator may serve although its node no longer leads.
         for number in self.numbers() {
             if self.is_awake(number) {
+                self.read_under_expiry(number);
                 self.call_expiring_consumers(number);
                 self.serve_expiry(number);
                 self.settle(number);
