@@ -329,7 +329,7 @@ pub(crate) mod tests {
 
     #[test]
     fn node_is_ready_while_all_conditions_are_met() {
-        for (status, ready, says) in [
+        for (status, ready, says) in vec![
             (follower(), true, "follows Leader 2 in term 3"),
             (with(|s| s.role = NodeRole::Leader), true, "leads in term 3"),
             (

@@ -35,6 +35,12 @@ async fn wrong_usage_exits_with_2() {
             &["--id", "3", "--peer", "1=127.0.0.1:1,2=127.0.0.1:2"],
             "--peer",
         ),
+        ("raft-node", &["--id", "1", "--expire", "jobs/=7"], "a unit"),
+        (
+            "raft-node",
+            &["--id", "1", "--expire=a=1d", "--expire=ab=1d"],
+            "overlap",
+        ),
         (
             "raft-node",
             &["--id", "1", "--election-timeout", "3s..1s"],

@@ -31,6 +31,7 @@ mod diverged;
 mod erasure;
 mod execution_on_leader;
 mod expired_reads;
+mod expiry;
 mod explain;
 mod failing_snapshots;
 mod failover;

@@ -257,7 +257,7 @@ impl JoinedNodeCore {
                 }
             }
             FromReplicator::Expiry(response) => {
-                self.replicator.epochs.expiry_reviewed(response, &self.expiry)
+                self.replicator.epochs.expiry_reviewed(response, &self.expiry);
             }
             FromReplicator::Outputs(emitted) => self.replicator.output_fetcher.received(emitted),
             // The runtime passes results directly to the clients that wait for them.

@@ -4,6 +4,7 @@ mod catching_up;
 mod compaction;
 mod consumers;
 mod execution_mark;
+mod expiry;
 mod feature_level;
 mod feed;
 mod follower;

@@ -1,0 +1,136 @@
+//! The leader's part of expiry: grace periods, the check for an event store, and the reserve.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_proto::v1::{ExecutorStatus, ExpiryObstacleKind};
+use raftlog_replicate_log::expiry::{ExpiryRecord, ExpiryRules};
+use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, RetainedHistory};
+use raftlog_time::UnixMicros;
+
+use super::consumers::{checkpoint, groups, replace_group};
+use super::node::{config, empty_disk, executed_through};
+use super::pod::{MockReplicator, NodeReplicatorFixture};
+use crate::{ExpiryPolicy, FromReplicator, NodeConfig, NodeInput, ReplicatorProgress, ToReplicator};
+
+const GRACE: Duration = Duration::from_hours(1);
+const SECOND: Duration = Duration::from_secs(1);
+const START: UnixMicros = UnixMicros(1 << 50);
+
+/// The mock replicator gets no further messages, because its responses would withdraw its promise.
+fn event_store() -> NodeReplicatorFixture {
+    let expiry = ExpiryPolicy {
+        rules: ExpiryRules::parse(&["jobs/=1d"]).unwrap(),
+        grace: GRACE,
+    };
+    let mut replicator = MockReplicator::default();
+    replicator.retain_all = true;
+    let mut pod = NodeReplicatorFixture::start(
+        NodeConfig {
+            retain_all: true,
+            expiry,
+            ..config(1)
+        },
+        empty_disk(),
+        replicator,
+    )
+    .unwrap();
+    pod.node.handle(NodeInput::WallClock(START));
+    pod.node.handle(NodeInput::RaiseFeatureLevel);
+    pod.send(FromReplicator::Progress(promise()));
+    report_executor(&mut pod, "none");
+    pod
+}
+
+fn promise() -> ReplicatorProgress {
+    ReplicatorProgress {
+        history: Some(RetainedHistory::default()),
+        ..executed_through(0, None)
+    }
+}
+
+fn report_executor(pod: &mut NodeReplicatorFixture, kind: &str) {
+    let status = ExecutorStatus {
+        kind: kind.into(),
+        connected: true,
+        ..Default::default()
+    };
+    pod.send(FromReplicator::Executor(status.into()));
+    pod.node.run(20 * SECOND);
+}
+
+/// Returns whether the node has appended the proposal.
+fn propose(pod: &mut NodeReplicatorFixture) -> bool {
+    let before = pod.status().commit_index;
+    let expiry = Some(Arc::new(ExpiryRecord::default()));
+    pod.send(FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
+        epoch: 1,
+        changes: Arc::default(),
+        is_last: false,
+        expiry,
+    }));
+    pod.node.run(5 * SECOND);
+    pod.status().commit_index > before
+}
+
+fn obstacle(pod: &NodeReplicatorFixture) -> ExpiryObstacleKind {
+    pod.status().expiry.unwrap().obstacle.unwrap().kind()
+}
+
+/// The wait in the last request after this time.
+fn wait_after(pod: &mut NodeReplicatorFixture, span: Duration) -> Duration {
+    pod.node.run(span);
+    let wait = pod
+        .node
+        .to_replicator
+        .drain(..)
+        .rev()
+        .find_map(|message| match message {
+            ToReplicator::Consumers(ConsumersControl::ReviewExpiry(request)) => Some(request.wait),
+            _ => None,
+        });
+    wait.unwrap()
+}
+
+#[test]
+fn node_waits_after_its_start_and_after_a_jump_of_the_log_time() {
+    let mut pod = event_store();
+    assert!(wait_after(&mut pod, Duration::from_mins(58)) > Duration::ZERO);
+    assert_eq!(wait_after(&mut pod, Duration::from_mins(3)), Duration::ZERO);
+    pod.node.handle(NodeInput::WallClock(START + 100 * GRACE));
+    // The log follows the clock after 20 minutes.
+    assert!(wait_after(&mut pod, Duration::from_mins(21)) > Duration::from_mins(58));
+    assert_eq!(wait_after(&mut pod, GRACE), Duration::ZERO);
+}
+
+#[test]
+fn proposal_is_discarded_unless_the_cluster_is_an_event_store() {
+    let mut pod = event_store();
+    report_executor(&mut pod, "http");
+    assert!(!propose(&mut pod));
+    assert_eq!(obstacle(&pod), ExpiryObstacleKind::NoEventStore);
+    report_executor(&mut pod, "none");
+    assert!(propose(&mut pod));
+}
+
+#[test]
+fn expiry_and_its_checkpoints_use_a_limited_part_of_the_reserve() {
+    let mut pod = event_store();
+    pod.send(FromReplicator::Progress(ReplicatorProgress {
+        disk_full: true,
+        ..promise()
+    }));
+    assert!(pod.status().disks.full);
+    let mut rounds = 0;
+    while propose(&mut pod) {
+        rounds += 1;
+        assert!(rounds < 20);
+        pod.send(checkpoint(1, replace_group("a", 15)));
+        pod.node.run(5 * SECOND);
+    }
+    assert_eq!(groups(&pod.node), ["a"]);
+    assert_eq!(obstacle(&pod), ExpiryObstacleKind::ReserveUsed);
+    pod.send(FromReplicator::Progress(promise()));
+    pod.node.run(5 * SECOND);
+    assert!(propose(&mut pod));
+}

@@ -1,0 +1,104 @@
+//! How cutoffs move: despite consumers at the second age, and on a full disk.
+
+use std::time::Duration;
+
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::http;
+use processes::volume::{self, TestVolume};
+use processes::wait::{eventually, poll};
+use serde_json::json;
+
+use crate::consumers::ConsumerHttpClient;
+use crate::expired_reads::wait_until_expired;
+use crate::http_api::client::TestHttpClient;
+
+fn event_store(rules: &[&str]) -> TestClusterConfig {
+    let flags = [&["--retain-all", "--expire-grace=0s"], rules].concat();
+    let mut config = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+    config.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    config
+}
+
+#[test_support::test]
+async fn consumer_without_workers_holds_back_one_rule_and_loses_operations_to_the_other() {
+    let cluster = TestCluster::start(event_store(&["--expire=jobs/=1s", "--expire=metrics/=1s..1s"])).await;
+    let client = TestHttpClient::at(cluster.address(1));
+    let consumer = ConsumerHttpClient::new(&client, "idle")
+        .create(json!({"start": "first"}))
+        .await;
+    let job = client.append("jobs/secret", "x").await;
+    client.append("metrics/1", "x").await;
+    let last = client.append("metrics/1", "x").await;
+    wait_until_expired(&client, last).await;
+    let status = cluster
+        .wait_for(1, "a hold that is longer than the age", |status| {
+            let mut prefixes = status.expiry.iter().flat_map(|expiry| &expiry.prefixes);
+            let hold = prefixes.next().and_then(|jobs| jobs.hold.as_ref());
+            hold.is_some_and(|hold| hold.index == job && hold.held_milliseconds > 1_000)
+                && prefixes.any(|metrics| metrics.expired_through == last)
+        })
+        .await;
+    assert!(!format!("{status:?}").contains("secret"));
+    let explained = cluster.raftctl(&["explain"]).await.text();
+    assert!(explained.contains("Consumer idle holds back"), "{explained}");
+    for (port, line) in [
+        (
+            cluster.http_port(1),
+            format!("raftlog_node_expiry_cutoff_index{{prefix=\"metrics/\"}} {last}\n"),
+        ),
+        (
+            cluster.replicator_http_port(1),
+            "raftlog_replicator_expired_unfinished_operations_total 2\n".to_owned(),
+        ),
+    ] {
+        eventually(&line, async || {
+            let metrics = http::get(port, "/metrics").await?.body;
+            metrics.contains(&line).then_some(()).ok_or(metrics)
+        })
+        .await;
+    }
+    assert_eq!(consumer.consume(1).await, [job]);
+    wait_until_expired(&client, job).await;
+}
+
+#[test_support::test]
+#[ignore = "long test of a rare fault"]
+async fn full_disk_heals_once_the_consumer_has_finished() {
+    const VOLUME_MEBIBYTES: u32 = 128;
+    const JOB_BYTES: usize = 256 << 10;
+    let volumes = TestVolume::mount_each(1, VOLUME_MEBIBYTES);
+    let cluster = TestCluster::start(TestClusterConfig {
+        volumes: volume::directories(&volumes),
+        ..event_store(&["--expire=jobs/=1s"])
+    })
+    .await;
+    let client = TestHttpClient::at(cluster.address(1));
+    let consumer = ConsumerHttpClient::new(&client, "late")
+        .create(json!({"start": "first", "prefixes": ["jobs/"]}))
+        .await;
+    let order = client.append("orders/1", "placed").await;
+    let append_job = async || {
+        let mut noise = vec![0_u8; JOB_BYTES];
+        rand::fill(&mut noise[..]);
+        let response = client
+            .request("POST /v1/operations?subject=jobs/1", &[], noise)
+            .await;
+        (response.status == 200)
+            .then_some(())
+            .ok_or_else(|| format!("{response:?}"))
+    };
+    // A disk is also full for a moment before a compaction.
+    let mut jobs = 0;
+    while poll(Duration::from_secs(5), Duration::from_millis(200), append_job)
+        .await
+        .is_ok()
+    {
+        jobs += 1;
+    }
+    assert!(cluster.status(1).await.unwrap().disk_full);
+    consumer.consume(jobs).await;
+    for _ in 0..jobs / 2 {
+        eventually("space for another job", append_job).await;
+    }
+    assert_eq!(client.get(&format!("/v1/operations/{order}")).await.status, 200);
+}
