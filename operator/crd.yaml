@@ -1347,6 +1347,11 @@ spec:
                         maxItems: 1000
                         type: array
                         x-kubernetes-list-type: atomic
+                      ignoreExpiry:
+                        description: |-
+                          The restore brings back expired operations, so the volumes need room for them. Correct `expire` too, or they expire again. Nodes
+                          before version 0.5.0 refuse it.
+                        type: boolean
                       secretName:
                         description: The Secret with the environment variables for the store.
                         maxLength: 253
@@ -1391,6 +1396,8 @@ spec:
                       rule: "!has(self.erase) || (has(self.url) && self.url != '')"
                     - message: "bootstrap.archive.ignoreErasures needs the url of the archive that is restored: add it"
                       rule: "!has(self.ignoreErasures) || self.ignoreErasures.size() == 0 || (has(self.url) && self.url != '')"
+                    - message: "bootstrap.archive.ignoreExpiry needs the url of the archive that is restored: add it"
+                      rule: "!has(self.ignoreExpiry) || !self.ignoreExpiry || (has(self.url) && self.url != '')"
                 type: object
               console:
                 default:
@@ -1539,6 +1546,53 @@ spec:
                     'REPLICATOR_PARALLEL', 'REPLICATOR_PARKED_MAX', 'REPLICATOR_PARK_AFTER',
                     'REPLICATOR_RETAIN_AGE', 'REPLICATOR_RETAIN_BYTES', 'REPLICATOR_RETAIN_OPERATIONS',
                     'REPLICATOR_RETRY_BACKOFF', 'REPLICATOR_STATE_MACHINE', 'RUST_LOG']))
+              expire:
+                description: |-
+                  Rules that remove the operations of a prefix at an age. All other subjects are kept. This needs replicator.retention.all and the
+                  executor none. A change restarts the pods, and a new or shorter rule acts an hour later.
+                items:
+                  description: A rule by which the operations of a prefix expire.
+                  properties:
+                    after:
+                      description: >-
+                        The age at which an operation expires, unless a consumer has yet to handle it,
+                        such as 7d; m is minutes.
+                      maxLength: 8
+                      type: string
+                      x-kubernetes-validations:
+                      - message: "after of a rule in expire must be a whole number of s, m, h or d, from 1s to 9999d: write for example 7d"
+                        rule: self.matches('^([1-9][0-9]{0,6}[sm]|[1-9][0-9]{0,4}h|[1-9][0-9]{0,3}d)$')
+                    atLatest:
+                      description: >-
+                        The age at which an operation expires even if a consumer has not handled it. By
+                        default, there is none.
+                      maxLength: 8
+                      type: string
+                      x-kubernetes-validations:
+                      - message: "atLatest of a rule in expire must be a whole number of s, m, h or d, from 1s to 9999d: write for example 14d"
+                        rule: self.matches('^([1-9][0-9]{0,6}[sm]|[1-9][0-9]{0,4}h|[1-9][0-9]{0,3}d)$')
+                    prefix:
+                      description: The rule applies to all subjects that begin with this text, such as jobs/.
+                      maxLength: 256
+                      type: string
+                      x-kubernetes-validations:
+                      - message: "a prefix in expire must have 1 to 256 bytes without control characters, and may not begin with $: write for example jobs/"
+                        rule: >-
+                          self != '' && !self.startsWith('$') && !self.matches('\\p{Cc}') &&
+                          size(bytes(self)) <= 256
+                  required:
+                  - after
+                  - prefix
+                  type: object
+                  x-kubernetes-validations:
+                  - message: "atLatest of a rule in expire may not be less than its after: raise it, or leave it out to wait for consumers without a limit"
+                    rule: "!has(self.atLatest) || !self.after.matches('^([1-9][0-9]{0,6}[sm]|[1-9][0-9]{0,4}h|[1-9][0-9]{0,3}d)$') || !self.atLatest.matches('^([1-9][0-9]{0,6}[sm]|[1-9][0-9]{0,4}h|[1-9][0-9]{0,3}d)$') || int(self.after.substring(0, self.after.size() - 1)) * (self.after.endsWith('d') ? 86400 : self.after.endsWith('h') ? 3600 : self.after.endsWith('m') ? 60 : 1) <= int(self.atLatest.substring(0, self.atLatest.size() - 1)) * (self.atLatest.endsWith('d') ? 86400 : self.atLatest.endsWith('h') ? 3600 : self.atLatest.endsWith('m') ? 60 : 1)"
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
+                x-kubernetes-validations:
+                - message: "the prefixes in expire may not overlap, as jobs/ and jobs/mail/ do: give each subject at most one rule"
+                  rule: self.all(one, self.exists_one(other, other.prefix.startsWith(one.prefix)))
               httpApi:
                 description: The HTTP API, which nodes serve next to gRPC on port 5001.
                 properties:
@@ -3851,6 +3905,29 @@ spec:
             description: The observed state of the cluster.
             nullable: true
             properties:
+              announcedExpiry:
+                description: "The rules of spec.expire that wait for a grace period: new or shorter ones, and others that will remove operations at its end."
+                items:
+                  description: A rule of expiry in its grace period.
+                  properties:
+                    operations:
+                      description: >-
+                        The number of operations that will be old enough then; updated at most every
+                        ten seconds.
+                      format: int64
+                      type: integer
+                    rule:
+                      description: The rule, such as jobs/=7d.
+                      type: string
+                    time:
+                      description: When it begins to act, in RFC 3339.
+                      type: string
+                  required:
+                  - operations
+                  - rule
+                  - time
+                  type: object
+                type: array
               archive:
                 description: The archive.
                 nullable: true
@@ -3895,7 +3972,7 @@ spec:
                 description: |-
                   Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,
                   StorageResizeUnsupported, `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
-                  `HistoryIncomplete`, `VolumeNearlyFull`, ReconciliationPaused, Reconciling, Stalled.
+                  `HistoryIncomplete`, `VolumeNearlyFull`, `ExpiryPending`, `ExpiryHeldBack`, ReconciliationPaused, Reconciling, Stalled.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -4174,8 +4251,10 @@ spec:
           rule: "!has(self.spec.access) || !has(self.spec.access.prefixRules) || self.spec.access.prefixRules.size() == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)"
         - message: "allowErasure needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and replicator.executor to none: {}"
           rule: "!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator) && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))"
+        - message: "expire needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and replicator.executor to none: {}"
+          rule: "!has(self.spec.expire) || self.spec.expire.size() == 0 || (has(self.spec.replicator) && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))"
         - message: "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
-          rule: "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap || (has(self.spec.bootstrap.archive) && has(oldSelf.spec.bootstrap.archive) && (!has(oldSelf.spec.bootstrap.archive.erase) || (has(self.spec.bootstrap.archive.erase) && self.spec.bootstrap.archive.erase == oldSelf.spec.bootstrap.archive.erase) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'NotErased'))) && (!has(oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(self.spec.bootstrap.archive.ignoreErasures) && self.spec.bootstrap.archive.ignoreErasures == oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ErasuresNotIgnored'))) && (has(self.spec.bootstrap.archive.url) ? has(oldSelf.spec.bootstrap.archive.url) && self.spec.bootstrap.archive.url == oldSelf.spec.bootstrap.archive.url : !has(oldSelf.spec.bootstrap.archive.url)) && (has(self.spec.bootstrap.archive.endpoint) ? has(oldSelf.spec.bootstrap.archive.endpoint) && self.spec.bootstrap.archive.endpoint == oldSelf.spec.bootstrap.archive.endpoint : !has(oldSelf.spec.bootstrap.archive.endpoint)) && (has(self.spec.bootstrap.archive.secretName) ? has(oldSelf.spec.bootstrap.archive.secretName) && self.spec.bootstrap.archive.secretName == oldSelf.spec.bootstrap.archive.secretName : !has(oldSelf.spec.bootstrap.archive.secretName)) && (has(self.spec.bootstrap.archive.clusterId) ? has(oldSelf.spec.bootstrap.archive.clusterId) && self.spec.bootstrap.archive.clusterId == oldSelf.spec.bootstrap.archive.clusterId : !has(oldSelf.spec.bootstrap.archive.clusterId)) && (has(self.spec.bootstrap.archive.targetIndex) ? has(oldSelf.spec.bootstrap.archive.targetIndex) && self.spec.bootstrap.archive.targetIndex == oldSelf.spec.bootstrap.archive.targetIndex : !has(oldSelf.spec.bootstrap.archive.targetIndex)) && (has(self.spec.bootstrap.archive.targetTime) ? has(oldSelf.spec.bootstrap.archive.targetTime) && self.spec.bootstrap.archive.targetTime == oldSelf.spec.bootstrap.archive.targetTime : !has(oldSelf.spec.bootstrap.archive.targetTime))) : has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'RestoreSkipped'))"
+          rule: "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap || (has(self.spec.bootstrap.archive) && has(oldSelf.spec.bootstrap.archive) && (!has(oldSelf.spec.bootstrap.archive.erase) || (has(self.spec.bootstrap.archive.erase) && self.spec.bootstrap.archive.erase == oldSelf.spec.bootstrap.archive.erase) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'NotErased'))) && (!has(oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(self.spec.bootstrap.archive.ignoreErasures) && self.spec.bootstrap.archive.ignoreErasures == oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ErasuresNotIgnored'))) && (!has(oldSelf.spec.bootstrap.archive.ignoreExpiry) || (has(self.spec.bootstrap.archive.ignoreExpiry) && self.spec.bootstrap.archive.ignoreExpiry == oldSelf.spec.bootstrap.archive.ignoreExpiry) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ExpiryNotIgnored'))) && (has(self.spec.bootstrap.archive.url) ? has(oldSelf.spec.bootstrap.archive.url) && self.spec.bootstrap.archive.url == oldSelf.spec.bootstrap.archive.url : !has(oldSelf.spec.bootstrap.archive.url)) && (has(self.spec.bootstrap.archive.endpoint) ? has(oldSelf.spec.bootstrap.archive.endpoint) && self.spec.bootstrap.archive.endpoint == oldSelf.spec.bootstrap.archive.endpoint : !has(oldSelf.spec.bootstrap.archive.endpoint)) && (has(self.spec.bootstrap.archive.secretName) ? has(oldSelf.spec.bootstrap.archive.secretName) && self.spec.bootstrap.archive.secretName == oldSelf.spec.bootstrap.archive.secretName : !has(oldSelf.spec.bootstrap.archive.secretName)) && (has(self.spec.bootstrap.archive.clusterId) ? has(oldSelf.spec.bootstrap.archive.clusterId) && self.spec.bootstrap.archive.clusterId == oldSelf.spec.bootstrap.archive.clusterId : !has(oldSelf.spec.bootstrap.archive.clusterId)) && (has(self.spec.bootstrap.archive.targetIndex) ? has(oldSelf.spec.bootstrap.archive.targetIndex) && self.spec.bootstrap.archive.targetIndex == oldSelf.spec.bootstrap.archive.targetIndex : !has(oldSelf.spec.bootstrap.archive.targetIndex)) && (has(self.spec.bootstrap.archive.targetTime) ? has(oldSelf.spec.bootstrap.archive.targetTime) && self.spec.bootstrap.archive.targetTime == oldSelf.spec.bootstrap.archive.targetTime : !has(oldSelf.spec.bootstrap.archive.targetTime))) : has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'RestoreSkipped'))"
         - message: "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or choose a larger size"
           rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
     served: true
@@ -5235,6 +5314,17 @@ spec:
                         x-kubernetes-list-type: atomic
                     type: object
                 type: object
+              attemptTimeout:
+                description: |-
+                  The cluster ends a lease that has made no progress for this long, and counts a failed attempt; at most 24h. Choose more than
+                  http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it. It needs feature level 5.
+                maxLength: 10
+                type: string
+                x-kubernetes-validations:
+                - message: "attemptTimeout must be a whole number of ms, s, m or h, and at most 24h: write for example 5m, or 0s for no limit"
+                  rule: >-
+                    self.matches('^([0-9]{1,8}(ms|s|m)|[0-9]{1,2}h)$') && duration(self) <=
+                    duration('24h')
               clusterRef:
                 description: The RaftCluster. It cannot change.
                 properties:
@@ -5513,6 +5603,23 @@ spec:
                 x-kubernetes-validations:
                 - message: "http must have exactly one of url and urlSecretName: write for example url: http://billing/hook"
                   rule: has(self.url) != has(self.urlSecretName)
+              maxLeases:
+                description: |-
+                  The most queues that all pods together deliver at a time. Without this field, the consumer keeps the limit that it has: 0 removes
+                  it. It needs feature level 6.
+                format: int32
+                maximum: 1000000.0
+                minimum: 0.0
+                type: integer
+              maxRate:
+                description: |-
+                  The most operations that all pods together deliver, retries included, such as 100/s, 30/m or 1000/h. Without this field, the
+                  consumer keeps the limit that it has: 0/s removes it. It needs feature level 6.
+                maxLength: 32
+                type: string
+                x-kubernetes-validations:
+                - message: "maxRate must be a whole number with a unit: write for example 100/s, 30/m or 1000/h, or 0/s for no limit"
+                  rule: self.matches('^(0|[1-9][0-9]{0,8})/[smh]$')
               nodeSelector:
                 additionalProperties:
                   maxLength: 63
@@ -5912,7 +6019,7 @@ spec:
                 description: The label selector of the pods.
                 type: string
               waiting:
-                description: The number of queues that wait after a failed attempt.
+                description: The number of queues that wait after a failed attempt or a postponement.
                 format: int64
                 nullable: true
                 type: integer
