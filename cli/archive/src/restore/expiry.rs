@@ -83,6 +83,13 @@ impl ArchiveRestore<'_> {
             .is_some_and(|it| it.ignored_cutoffs.is_some())
     }
 
+    /// Whether the restore may bring back operations that have expired in the archived cluster after the target. A replicator that
+    /// continued with its old directory would remove them again.
+    pub(super) fn may_precede_expiry(&self) -> bool {
+        let mut heads = self.expiry_heads.iter();
+        heads.any(|head| head.has_expiry_record && head.after.index > self.target.index)
+    }
+
     /// Fails if [`ArchiveRestore::write`] would have to put a hole into the node's log.
     pub fn check_holes_in_log(&self) -> Result<(), ArchiveError> {
         let advice = if self.can_move_history() {

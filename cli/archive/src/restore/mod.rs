@@ -469,7 +469,11 @@ impl<'a> ArchiveRestore<'a> {
         random: &mut dyn rand::Rng,
     ) -> Result<RestoredNodeIdentity, ArchiveError> {
         let mut cluster = ClusterId::random(random);
-        if self.erased.is_some() || !entries.has_all_data() || self.has_other_tombstones() {
+        if self.erased.is_some()
+            || !entries.has_all_data()
+            || self.has_other_tombstones()
+            || self.may_precede_expiry()
+        {
             cluster = id_after_erasure(self.parent()?, cluster);
         }
         Ok(RestoredNodeIdentity {

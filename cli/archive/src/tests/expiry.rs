@@ -2,7 +2,9 @@
 
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_application::feature_gate::FeatureGateState;
+use raftlog_application::restored::is_after_erasure;
 use raftlog_history::ReplicatorLogConfig;
+use raftlog_raft::ids::ClusterId;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
 use raftlog_replicate_log::{LogOperation, hole::push_joining_holes};
@@ -164,10 +166,12 @@ async fn a_restore_applies_the_last_cutoffs_before_its_target_unless_it_ignores_
         assert_eq!(history.last().unwrap().running_hash, restore.target.running_hash);
 
         let (_directory, mut alone) = empty_disk();
-        restore
+        let identity = restore
             .write(&mut alone, member(), &mut rand::rng(), &mut |_| {})
             .await
             .unwrap();
+        let rejects_old_directories = is_after_erasure(identity.cluster, ClusterId::new(CLUSTER).unwrap());
+        assert_eq!(rejects_old_directories, (target, policy) != (11, Apply));
         let (in_node, state) = read_node(&mut alone);
         let has_record = in_node.iter().any(|it| it.expiry_record().is_some());
         assert_eq!(has_record, expected.contains('$'));

@@ -61,7 +61,7 @@ fn subjects(of: &FinishedProcess) -> String {
 async fn kept(cluster: &TestCluster) -> String {
     subjects(
         &cluster
-            .raftctl(&["watch", "--until-current", "--skip-expired", "--output=json"])
+            .raftctl(&["watch", "--skip-expired", "--output=json"])
             .await,
     )
 }
@@ -156,7 +156,7 @@ async fn a_restore_undoes_a_mistaken_rule_but_no_erasure() {
     restore(&mut cluster, &s3, &["--ignore-expiry"]).await;
     append(&cluster, "orders/3").await;
     assert_eq!(kept(&cluster).await, "orders/1 jobs/2 jobs/5 orders/2 orders/3");
-    let replay = cluster.with_addresses(&["watch", "--until-current"]);
+    let replay = cluster.with_addresses(&["watch"]);
     process::run(&release.path("raftctl"), &replay, b"")
         .await
         .expect(0, &["jobs/2-data"]);
