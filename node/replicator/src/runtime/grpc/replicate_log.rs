@@ -9,6 +9,7 @@ use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_executors::AwaitedExecutionResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
+use raftlog_history::reader::mask_expired;
 use raftlog_process::clock;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -84,6 +85,7 @@ impl ReplicatorService {
         let operations =
             CommittedLog::fetch(&self.shared.handle, request.from, request.to, COPIED_BYTES_MAX).await?;
         let cutoffs = Arc::clone(&self.shared.handle.cutoffs().borrow());
+        let operations = mask_expired(operations, &cutoffs);
         let mut copied = CopiedOperations::with_cutoffs(&operations, commit, &cutoffs);
         copied.is_audited = audit == ErasureAuditStatus::Passed;
         Ok(copied)
