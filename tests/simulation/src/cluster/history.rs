@@ -196,7 +196,12 @@ impl SimCluster {
             })?;
             self.invariants.kept(operation)?;
         }
-        if after < node.log.after && node.is_listed && (self.survivor.is_none() || self.one_in(3)) {
+        // An early survivor parts from its replicator below the cutoffs, and often inside a hole.
+        let keeps_first = self.options.expires && !self.options.seed.is_multiple_of(2);
+        if after < node.log.after
+            && node.is_listed
+            && (self.survivor.is_none() || self.one_in(3) && !keeps_first)
+        {
             self.survivor = Some(survivor);
         }
         Ok(())

@@ -132,7 +132,7 @@ impl ReplicatorLog {
             ChunkRewriteStep::ToStore(bytes) if self.chunks.manifest.is_stored() => {
                 let covered = ChunkFingerprint::of_intact(&bytes).chunk();
                 self.chunks.begin_replacement(covered);
-                plant!(MergedChunksRemovedEarly if covered != rewrite.chunk, self.chunks.remove_files([rewrite.chunk]));
+
                 let replace = DiskIoOp::Replace {
                     file: file_of(covered),
                     data: bytes.clone(),
@@ -247,11 +247,10 @@ impl ReplicatorLog {
             Err(problem) => return self.rewrite_failed(old.chunk(), problem),
         };
         rewrite.report = report;
+        let new = bytes.as_deref().map(ChunkFingerprint::of_intact);
+        plant!(MergedChunksRemovedEarly if new.is_some_and(|new| new.chunk() != old.chunk()), self.chunks.remove_files([old.chunk()]));
         let manifest = &mut self.chunks.manifest;
-        match (
-            &rewrite.purpose,
-            bytes.as_deref().map(ChunkFingerprint::of_intact),
-        ) {
+        match (&rewrite.purpose, new) {
             (ChunkRewritePurpose::Erasure, Some(new)) => manifest.announce(new),
             // This pass may have replaced it before a crash.
             (ChunkRewritePurpose::Erasure, None) => manifest.insert(old),
