@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use crate::identity::CallerIdentity;
 use crate::limits::PrefixAccessLimits;
+use crate::prefixes::granted_by;
 use crate::rules::Permission;
 
 /// How much a replicator may reveal in its response to an authorized call.
@@ -87,8 +88,24 @@ impl ReadAuthorizer {
         Ok(self.visibility())
     }
 
+    /// Replaces the prefix `$` in the filter of a limited client by the subjects that it stands for in a rule, which leave out `$expire`.
+    pub fn narrow_reserved(&self, prefixes: &mut Vec<String>) {
+        if self.limits().is_none() {
+            return;
+        }
+        for prefix in std::mem::take(prefixes) {
+            let narrowed = granted_by(&prefix);
+            if prefix.is_empty() || narrowed.is_empty() {
+                prefixes.push(prefix);
+            } else {
+                prefixes.extend(narrowed);
+            }
+        }
+    }
+
     /// Like [`Self::check`]. Only the replicator knows the subject of an index, so a limited client's request for one gets its prefixes.
     pub fn check_read(&self, request: &mut ReadRequest) -> Result<AuthorizedReadScope, Status> {
+        self.narrow_reserved(&mut request.subject_prefixes);
         let has_filter = !(request.subjects.is_empty() && request.subject_prefixes.is_empty());
         let is_for_one = !has_filter && request.to_index == request.from_index.max(1);
         let Some(limits) = self.limits().filter(|_| is_for_one) else {

@@ -34,6 +34,8 @@ pub enum InvalidExpiryRule {
     ImpossiblePrefix,
     #[error("{0:?} is no age: give a number with a unit, such as 90s, 30m, 12h or 7d")]
     MalformedAge(String),
+    #[error("the text has several rules: give each in a flag or on a line of its own")]
+    SeveralRules,
     #[error("an age is out of range: give between a second and 100 years")]
     AgeOutOfRange,
     #[error("the second age is less than the first: give the lower age first, such as 1d..2d")]
@@ -68,6 +70,9 @@ impl ExpiryRule {
         }
         if prefix.len() > PREFIX_BYTES_MAX || prefix.contains(char::is_control) {
             return Err(InvalidExpiryRule::ImpossiblePrefix);
+        }
+        if contains_rule(prefix) {
+            return Err(InvalidExpiryRule::SeveralRules);
         }
         let last = at_latest.unwrap_or(after);
         if last < after {
@@ -144,6 +149,17 @@ impl From<ExpiryRule> for String {
     fn from(rule: ExpiryRule) -> Self {
         rule.to_string()
     }
+}
+
+/// Whether a prefix is the beginning of a list of rules, such as `jobs/=7d,metrics/`. No subject would match it.
+fn contains_rule(prefix: &str) -> bool {
+    let values = prefix
+        .split('=')
+        .skip(1)
+        .filter_map(|rest| rest.split_once([',', ';', ' ']));
+    values
+        .flat_map(|(value, _)| value.split(".."))
+        .any(|age| parse_age(age).is_ok_and(|age| age >= AGE_MIN))
 }
 
 fn parse_age(text: &str) -> Result<Duration, InvalidExpiryRule> {

@@ -22,6 +22,7 @@ fn mistakes_in_rules_are_rejected() {
         ("jobs/=1d..", InvalidExpiryRule::MalformedAge(String::new())),
         ("jobs/=0s", InvalidExpiryRule::AgeOutOfRange),
         ("jobs/=2d..1d", InvalidExpiryRule::AgesReversed),
+        ("jobs/=1d..2d,metrics/=1d", InvalidExpiryRule::SeveralRules),
         ("=7d", InvalidExpiryRule::EmptyPrefix),
         ("$erase=7d", InvalidExpiryRule::ReservedPrefix),
         (

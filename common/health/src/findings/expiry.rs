@@ -12,6 +12,7 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
     if let Some(expiry) = &leader.expiry {
         findings.extend(expiry.obstacle.as_ref().and_then(of_obstacle));
+        findings.extend(unexamined(leader));
         findings.extend(expiry.prefixes.iter().filter_map(of_prefix));
     }
     findings.extend(rules_differ(health, leader));
@@ -31,6 +32,21 @@ fn of_obstacle(obstacle: &ExpiryObstacle) -> Option<HealthFinding> {
             obstacle.message.clone(),
         )),
     }
+}
+
+/// A replicator that is connected takes no request if its disk and its memory are full. It then reports nothing either.
+fn unexamined(leader: &NodeStatus) -> Option<HealthFinding> {
+    let expiry = leader.expiry.as_ref()?;
+    let is_silent =
+        expiry.prefixes.is_empty() && expiry.obstacle.as_ref()?.kind() == ExpiryObstacleKind::NoReplicator;
+    (is_silent && leader.replicator.as_ref()?.connected).then(|| HealthFinding {
+        // This is normal for a moment after a change of leader.
+        impact: HealthFindingImpact::Notice,
+        ..blocked(
+            "The leader's replicator has not examined the rules of --expire".to_owned(),
+            "if this lasts, read its log, and enlarge its volume if that is full".to_owned(),
+        )
+    })
 }
 
 fn of_prefix(rule: &PrefixExpiry) -> Option<HealthFinding> {
@@ -191,6 +207,21 @@ mod tests {
     fn hold_is_a_finding_once_it_is_longer_than_the_age() {
         assert_eq!(of_rule(PrefixExpiryState::Active, 7, 1_000), "");
         assert!(of_rule(PrefixExpiryState::Active, 7, 1_001).contains("Consumer mail holds back"));
+    }
+
+    #[test]
+    fn connected_replicator_that_does_not_report_is_a_finding() {
+        let obstacle = Some(ExpiryObstacle {
+            kind: ExpiryObstacleKind::NoReplicator.into(),
+            message: String::new(),
+        });
+        assert!(
+            rendered(ExpiryStatus {
+                obstacle,
+                ..Default::default()
+            })
+            .contains("has not examined")
+        );
     }
 
     #[test]

@@ -91,10 +91,11 @@ impl OperationLog for LogReadRelay {
     type WatchStream = PlaceholderStream<WatchResponse>;
     type ReadStream = PlaceholderStream<ReadResponse>;
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, mut request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let client = ReadAuthorizer::of(request.extensions());
+        client.narrow_reserved(&mut request.get_mut().subject_prefixes);
         let watch = request.get_ref();
-        let visibility =
-            ReadAuthorizer::of(request.extensions()).check(&watch.subjects, &watch.subject_prefixes)?;
+        let visibility = client.check(&watch.subjects, &watch.subject_prefixes)?;
         let slot = self.slot_of(StreamSlotKind::of_watch(watch), &request)?;
         let body = self
             .stream("Watch", visibility, &slot, watch, timeout(&request))

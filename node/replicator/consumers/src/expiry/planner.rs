@@ -73,7 +73,7 @@ pub(crate) struct ExpiryPlanner {
     /// The latest record in the log, as of the review in progress. Each of its rules has the time of its announcement.
     record: ExpiryRecord,
     is_record_current: bool,
-    /// The cutoffs of this epoch's proposals, committed or not.
+    /// The cutoffs of `record`, or of a later proposal.
     proposed: ExpiryCutoffs,
     progress: BTreeMap<String, ExpiryRuleProgress>,
     pub(crate) to_store: ProgressToStore,
@@ -153,6 +153,8 @@ impl ExpiryPlanner {
         match (std::mem::take(&mut self.phase), result) {
             (ExpiryPlannerPhase::ReadingRecord(request), ExpiryQueryResult::Record(record, time)) => {
                 self.record = record.appended_at(time.0);
+                // The node may have discarded the last proposal.
+                self.proposed.clone_from(&self.record.cutoffs);
                 self.is_record_current = true;
                 self.begin_review(now, request, consumers, context);
             }

@@ -152,6 +152,14 @@ impl ConsumerEpochManager {
         }
     }
 
+    /// Whether a checkpoint waits to be appended. No `$expire` operation can pass it.
+    pub(super) fn holds_checkpoint(&self) -> bool {
+        let ConsumerEpochState::Active(epoch) = &self.state else {
+            return false;
+        };
+        matches!(epoch.unconfirmed, Some(UnconfirmedConsumerCheckpoint::Held(_)))
+    }
+
     pub(super) fn expiry_reviews(&self) -> Option<&ExpiryReviewExchange> {
         match &self.state {
             ConsumerEpochState::Active(epoch) => Some(&epoch.expiry_reviews),
@@ -344,10 +352,10 @@ impl ConsumerEpochManager {
         match &epoch.unconfirmed {
             Some(UnconfirmedConsumerCheckpoint::Held(changes))
                 if (!is_full && raft.append_checkpoint(now, changes))
-                    || (expiry.takes_checkpoints_when_full()
+                    || (expiry.takes_checkpoints_when_full(raft)
                         && raft.append_checkpoint_for_expiry(now, changes)) =>
             {
-                expiry.note_appended(changes.bytes());
+                expiry.checkpoint_appended(changes.bytes());
                 self.counts.appended += 1;
                 self.counts.bytes += changes.bytes() as u64;
                 epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::Appended);
@@ -368,7 +376,7 @@ impl ConsumerEpochManager {
             Some(UnconfirmedConsumerCheckpoint::HeldExpiry(record, operation))
                 if raft.append_expiry(now, operation) =>
             {
-                expiry.note_appended(operation.as_bytes().len());
+                expiry.record_appended(operation.as_bytes().len());
                 outputs.extend(expiry.announcements(record, raft));
                 epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::DecidedExpiry);
                 return true;

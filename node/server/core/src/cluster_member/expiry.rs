@@ -23,8 +23,10 @@ const REVIEW_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const RESPONSE_WAIT: Duration = Duration::from_secs(10);
 /// Clocks and obstacles are checked at most this often, so that they cost a busy node nothing.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Expiry may use one part in this many of the reserve. The rest is for the entries that were accepted before the disk was full.
+/// Checkpoints may use one part in this many of the reserve. The rest is for the entries that were accepted before the disk was full.
 const RESERVE_DIVISOR: usize = 2;
+/// `$expire` operations have a part of their own, so that no checkpoint takes the space of the cutoff that it was stored for.
+const RECORD_BYTES_MAX: usize = 256 << 10;
 /// Every reserve has space for the longest operation.
 const RESERVE_BYTES_MIN: usize = 1 << 20;
 /// An upper bound of the stamps and the padding of an entry that is written alone.
@@ -41,8 +43,10 @@ pub(crate) struct ExpirySupervisor {
     next_check: MonotonicTime,
     /// As of the last check.
     is_blocked: bool,
-    /// The bytes that were appended since this member last led with space.
-    reserve_used: usize,
+    /// The bytes of checkpoints that were appended since this member last led with space.
+    checkpoint_bytes: usize,
+    /// Likewise for `$expire` operations.
+    record_bytes: usize,
 }
 
 /// The exchange of requests and responses in one epoch.
@@ -87,7 +91,8 @@ impl ExpirySupervisor {
             leads_since: None,
             next_check: now,
             is_blocked: true,
-            reserve_used: 0,
+            checkpoint_bytes: 0,
+            record_bytes: 0,
         }
     }
 
@@ -103,12 +108,21 @@ impl ExpirySupervisor {
     }
 
     /// Whether a checkpoint is appended although space is short. The replicator then sends only those that a cutoff waits for.
-    pub(super) fn takes_checkpoints_when_full(&self) -> bool {
-        !self.is_blocked && !self.policy.rules.is_empty()
+    pub(super) fn takes_checkpoints_when_full(&self, raft: &RaftReplica) -> bool {
+        !self.is_blocked && !self.policy.rules.is_empty() && self.has_reserve_for_checkpoints(raft)
     }
 
-    pub(super) fn note_appended(&mut self, bytes: usize) {
-        self.reserve_used = self.reserve_used.saturating_add(bytes + ENTRY_OVERHEAD_BYTES);
+    fn has_reserve_for_checkpoints(&self, raft: &RaftReplica) -> bool {
+        let reserve = raft.config().reserved_bytes.unwrap_or_default();
+        self.checkpoint_bytes < reserve.max(RESERVE_BYTES_MIN) / RESERVE_DIVISOR
+    }
+
+    pub(super) fn checkpoint_appended(&mut self, bytes: usize) {
+        self.checkpoint_bytes = self.checkpoint_bytes.saturating_add(bytes + ENTRY_OVERHEAD_BYTES);
+    }
+
+    pub(super) fn record_appended(&mut self, bytes: usize) {
+        self.record_bytes += bytes + ENTRY_OVERHEAD_BYTES;
     }
 
     /// The log lines for the rules that a record announces.
@@ -185,8 +199,9 @@ impl JoinedNodeCore {
     pub(super) fn supervise_expiry(&mut self, now: MonotonicTime) {
         let leads = self.raft.is_leader();
         let expiry = &mut self.expiry;
-        if expiry.reserve_used > 0 && leads && self.raft.shortage(now).is_none() {
-            expiry.reserve_used = 0;
+        if leads && self.raft.shortage(now).is_none() {
+            expiry.checkpoint_bytes = 0;
+            expiry.record_bytes = 0;
         }
         if now < expiry.next_check || !expiry.needs_reviews(&self.raft) {
             return;
@@ -211,13 +226,9 @@ impl JoinedNodeCore {
             };
             return Some(obstacle(kind, blocker.to_string()));
         }
-        let reserve = self
-            .raft
-            .config()
-            .reserved_bytes
-            .unwrap_or_default()
-            .max(RESERVE_BYTES_MIN);
-        if self.expiry.reserve_used >= reserve / RESERVE_DIVISOR {
+        let is_stuck =
+            self.replicator.epochs.holds_checkpoint() && !self.expiry.has_reserve_for_checkpoints(&self.raft);
+        if is_stuck || self.expiry.record_bytes >= RECORD_BYTES_MAX {
             let message = "the disks are full, and expiry has used its part of their reserves: enlarge the volumes, or free space on them";
             return Some(obstacle(ExpiryObstacleKind::ReserveUsed, message.to_owned()));
         }

@@ -122,7 +122,8 @@ fn expiry_and_its_checkpoints_use_a_limited_part_of_the_reserve() {
     }));
     assert!(pod.status().disks.full);
     let mut rounds = 0;
-    while propose(&mut pod) {
+    while pod.status().consumers.checkpoints.appended == rounds {
+        assert!(propose(&mut pod), "each stored checkpoint gets its cutoff");
         rounds += 1;
         assert!(rounds < 20);
         pod.send(checkpoint(1, replace_group("a", 15)));

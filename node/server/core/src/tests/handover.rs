@@ -31,7 +31,11 @@ impl LeaderLearnerFixture {
             .to_replicator
             .drain(..)
             .filter_map(|message| match message {
-                ToReplicator::Consumers(control) if !matches!(control, LogTime(..)) => Some(control),
+                ToReplicator::Consumers(control)
+                    if !matches!(control, LogTime(..) | ConsumersControl::ReviewExpiry(_)) =>
+                {
+                    Some(control)
+                }
                 _ => None,
             });
         controls.collect()

@@ -147,7 +147,10 @@ impl MockReplicator {
                 Vec::new()
             }
             ToReplicator::Consumers(control) => {
-                self.consumers.push(control);
+                // The keys of test tables count as a use of level 6, so that reviews begin.
+                if !matches!(control, ConsumersControl::ReviewExpiry(_)) {
+                    self.consumers.push(control);
+                }
                 Vec::new()
             }
             // This replicator makes no promise, so the node keeps its whole log.
