@@ -22,6 +22,8 @@ use crate::{PushWorkerConfig, PushWorkerMonitor};
 const LEASE_USE_MAX: Duration = Duration::from_secs(1);
 /// After a signal has ended a command, this process waits so long for the same signal, before it counts a failed attempt.
 const OWN_SIGNAL_WAIT: Duration = Duration::from_secs(2);
+/// After this many postponements of an operation, a rate limit counts as a failure, so that one which never ends is reported.
+const POSTPONEMENTS_MAX: u32 = 20;
 
 pub(crate) struct PushLeaseHandler<E> {
     endpoints: Mutex<PushEndpointPool<E>>,
@@ -70,6 +72,13 @@ impl FailedAttemptAction {
         }
     }
 
+    fn at_rate_limit(self, postponements: u32) -> Self {
+        match self {
+            Self::Retry(Some(wait)) if postponements < POSTPONEMENTS_MAX => Self::Postpone(wait),
+            other => other,
+        }
+    }
+
     fn outcome(self, why: &str) -> Outcome {
         match self {
             Self::Retry(None) => Outcome::nack(why),
@@ -108,6 +117,7 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
     pub(crate) async fn deliver(self: Arc<Self>, lease: Lease) -> Outcome {
         let began = Instant::now();
         let mut attempt = lease.attempt;
+        let mut postponements = lease.postponements;
         let mut rest = lease.operations.as_slice();
         while let Some(template) = rest.first() {
             if *self.is_stopping.borrow() || began.elapsed() >= LEASE_USE_MAX {
@@ -125,12 +135,13 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
                 if self.is_due_to_stop(&failed).await {
                     return Outcome::release();
                 }
-                return self.fail(turn, &failed, count, attempt);
+                return self.fail(turn, &failed, count, attempt, postponements);
             }
             self.gate.with_breaker(|probing, now| probing.accepted(now, turn));
             self.monitor.metrics.delivered.inc_by(count as u64);
             lease.done_through(operations.last().unwrap_or(template).index);
             attempt = 1;
+            postponements = 0;
             rest = later;
         }
         Outcome::ack()
@@ -164,6 +175,7 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
         failed: &DeliveryFailure,
         operations: usize,
         attempt: u32,
+        postponements: u32,
     ) -> Outcome {
         let sign = if failed.is_about_endpoint() {
             EndpointOutageCertainty::Clear
@@ -177,13 +189,13 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
             } else {
                 probing.failed(now, turn, sign, failed.kind.retry_after())
             };
-            FailedAttemptAction::after(failed.kind, operations, blame, probing.backoff_after(attempt))
+            let backoff = probing.backoff_after(attempt.saturating_add(postponements));
+            FailedAttemptAction::after(failed.kind, operations, blame, backoff)
         });
-        let next = match next {
-            FailedAttemptAction::Retry(Some(wait)) if failed.is_rate_limit() => {
-                FailedAttemptAction::Postpone(wait)
-            }
-            other => other,
+        let next = if failed.is_rate_limit() {
+            next.at_rate_limit(postponements)
+        } else {
+            next
         };
         self.monitor.attempt_failed(turn.index, failed, next);
         next.outcome(&failed.why)
@@ -342,6 +354,16 @@ mod tests {
                 "{kind:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_rate_limit_that_lasts_becomes_a_failure() {
+        let retry = FailedAttemptAction::Retry(Some(RETRY_AFTER_MAX));
+        assert_eq!(
+            retry.at_rate_limit(19),
+            FailedAttemptAction::Postpone(RETRY_AFTER_MAX)
+        );
+        assert_eq!(retry.at_rate_limit(20), retry);
     }
 
     #[test]
