@@ -39,7 +39,7 @@ use chunks::{ChunkStore, ScrubSchedule};
 use compaction::LogCompactionState;
 use durable_state::{ReplicatorDurableState, SealedHistoryState};
 use erasure::{AUDIT_CHUNK, LogErasureState};
-use expiry::{CREATE_CHUNK_RESERVE, LogExpiryState};
+use expiry::{CHANGE_CHUNK_RESERVE, LogExpiryState};
 use reader::ReplicatorLogReader;
 use reading::PendingDiskReads;
 use record::OperationRecord;
@@ -538,8 +538,11 @@ impl ReplicatorLog {
             self.chunk_stored(outcome)?;
             return Ok(Vec::new());
         }
-        if id == CREATE_CHUNK_RESERVE {
-            self.expiry.reserve.created(outcome)?;
+        if id == CHANGE_CHUNK_RESERVE {
+            self.expiry.reserve.disk_done(outcome)?;
+            // Released space is used at once, before a segment takes it.
+            self.chunks.manifest.retry();
+            self.erasures.retry();
             return Ok(Vec::new());
         }
         if id == REWRITE_CHUNK {

@@ -132,7 +132,6 @@ impl ReplicatorLog {
             ChunkRewriteStep::ToStore(bytes) if self.chunks.manifest.is_stored() => {
                 let covered = ChunkFingerprint::of_intact(&bytes).chunk();
                 self.chunks.begin_replacement(covered);
-
                 let replace = DiskIoOp::Replace {
                     file: file_of(covered),
                     data: bytes.clone(),
@@ -142,18 +141,6 @@ impl ReplicatorLog {
             }
             ChunkRewriteStep::ToFreeReserve(remove, bytes) => {
                 effects.push(ReplicatorLogEffect::Disk(REWRITE_CHUNK, remove));
-                ChunkRewriteStep::FreeingReserve(bytes)
-            }
-            ChunkRewriteStep::ToStore(bytes) if self.chunks.manifest.lacks_space() => {
-                let is_expiry = matches!(rewrite.purpose, ChunkRewritePurpose::Expiry(_));
-                if !is_expiry || rewrite.space != ChunkRewriteSpace::Free {
-                    return;
-                }
-                rewrite.space = ChunkRewriteSpace::ChunkReserve;
-                effects.push(ReplicatorLogEffect::Disk(
-                    REWRITE_CHUNK,
-                    self.expiry.reserve.release(),
-                ));
                 ChunkRewriteStep::FreeingReserve(bytes)
             }
             waiting => waiting,
@@ -201,7 +188,6 @@ impl ReplicatorLog {
             }
             ChunkRewriteStep::FreeingReserve(bytes) => {
                 result?;
-                self.chunks.manifest.retry();
                 rewrite.step = ChunkRewriteStep::ToStore(bytes);
             }
             _ => unreachable!("a rewrite waits for the disk"),

@@ -243,6 +243,31 @@ fn on_a_full_disk_the_pass_borrows_the_reserves() {
 }
 
 #[test]
+fn an_erasure_without_space_for_its_manifest_does_not_block_expiry() {
+    let (mut fixture, mut log) = jobs_and_orders();
+    commit_cutoff(&mut fixture, &mut log, 3);
+    erase(&mut fixture, &mut log, 35);
+    fixture.handle(ReplicatorCoreEvent::EraseNow(OperationIndex(42)));
+    for step in 0..400 {
+        if step == 100 {
+            commit_cutoff(&mut fixture, &mut log, 10);
+        }
+        if let Some((_, DiskIoOp::Replace { file, .. })) = fixture.disk_queue.front()
+            && *file == DataFileName::named("erasure-manifest")
+            && fixture
+                .disk
+                .content(DataFileName::named("reserve-chunk"))
+                .is_some()
+        {
+            fixture.disk.fail_next(DiskErrorKind::Full);
+        }
+        run_steps(&mut fixture, 1);
+    }
+    assert_eq!(fixture.core.erasure().erased_through, OperationIndex(42));
+    assert_eq!(count_holes(&mut fixture, &log), 9);
+}
+
+#[test]
 fn a_fork_inside_a_hole_ends_it_where_the_log_of_the_node_begins() {
     for (log_start, end) in [(None, 20), (Some(10), 20), (Some(25), 25), (Some(30), 30)] {
         let (mut fixture, mut log) = jobs_and_orders();

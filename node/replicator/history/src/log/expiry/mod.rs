@@ -22,7 +22,7 @@ use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use super::ReplicatorLog;
 use pass::ExpiryPassState;
 pub use progress::ExpiryProgress;
-pub(super) use reserve::CREATE_CHUNK_RESERVE;
+pub(super) use reserve::CHANGE_CHUNK_RESERVE;
 use reserve::ChunkSpaceReserve;
 
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use super::job::{ChunkExpiryJob, ChunkExpiryReport};
-use super::reserve::{CREATE_CHUNK_RESERVE, ChunkSpaceReserve};
+use super::reserve::{CHANGE_CHUNK_RESERVE, ChunkSpaceReserve};
 use crate::effect::{ReplicatorLogEffect, ReplicatorLogEffectSink};
 use crate::log::ReplicatorLog;
 use crate::log::rewriting::ChunkRewritePurpose;
@@ -50,10 +50,22 @@ impl ReplicatorLog {
 
     /// Begins the next chunk that is due.
     pub(in crate::log) fn expire_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
-        if self.rewrite.is_none()
+        if self.chunks.manifest.lacks_space() || self.erasures.audit_lacks_space() {
+            // The pass would wait for them, and they for the space that it frees.
+            let may_exist = !matches!(
+                self.expiry.reserve,
+                ChunkSpaceReserve::Creating | ChunkSpaceReserve::Released
+            );
+            if may_exist && self.next_expiry_job().is_some() {
+                effects.push(ReplicatorLogEffect::Disk(
+                    CHANGE_CHUNK_RESERVE,
+                    self.expiry.reserve.release(),
+                ));
+            }
+        } else if self.rewrite.is_none()
             && let Some(create) = self.expiry.reserve.next_op(self.wal.segment_bytes())
         {
-            effects.push(ReplicatorLogEffect::Disk(CREATE_CHUNK_RESERVE, create));
+            effects.push(ReplicatorLogEffect::Disk(CHANGE_CHUNK_RESERVE, create));
         }
         if self.expiry.progress.cutoffs().is_empty()
             || self.expiry.reserve == ChunkSpaceReserve::Creating

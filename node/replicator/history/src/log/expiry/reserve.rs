@@ -4,8 +4,8 @@ use bytes::Bytes;
 use raftlog_chunk::CHUNK_BYTES_MAX;
 use raftlog_storage::{DataFileName, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
-/// ID of the operation that creates the file. It is next to [`AUDIT_CHUNK`](crate::log::erasure::AUDIT_CHUNK).
-pub(in crate::log) const CREATE_CHUNK_RESERVE: DiskOpId = DiskOpId(u64::MAX - 5);
+/// ID of the operations on the file outside a rewrite. It is next to [`AUDIT_CHUNK`](crate::log::erasure::AUDIT_CHUNK).
+pub(in crate::log) const CHANGE_CHUNK_RESERVE: DiskOpId = DiskOpId(u64::MAX - 5);
 const FILE: DataFileName = DataFileName::named("reserve-chunk");
 
 /// The state of the file, which exists from the first `$expire` on.
@@ -17,11 +17,12 @@ pub(in crate::log) enum ChunkSpaceReserve {
     Requested,
     Creating,
     Ready,
+    Released,
 }
 
 impl ChunkSpaceReserve {
     pub(in crate::log) fn request(&mut self) {
-        if *self == Self::Unknown {
+        if matches!(self, Self::Unknown | Self::Released) {
             *self = Self::Requested;
         }
     }
@@ -39,13 +40,14 @@ impl ChunkSpaceReserve {
         })
     }
 
-    /// Takes the result of [`CREATE_CHUNK_RESERVE`]. An error is fatal.
-    pub(in crate::log) fn created(
+    /// Takes the result of [`CHANGE_CHUNK_RESERVE`]. An error is fatal.
+    pub(in crate::log) fn disk_done(
         &mut self,
         result: Result<DiskOpOutcome, DiskError>,
     ) -> Result<(), DiskError> {
         match result {
-            Ok(_) => *self = Self::Ready,
+            Ok(_) if *self == Self::Creating => *self = Self::Ready,
+            Ok(_) => {}
             Err(error) if error.kind == DiskErrorKind::Full => *self = Self::Unknown,
             Err(error) => return Err(error),
         }
@@ -54,7 +56,7 @@ impl ChunkSpaceReserve {
 
     /// The operation that frees the space.
     pub(in crate::log) fn release(&mut self) -> DiskIoOp {
-        *self = Self::Unknown;
+        *self = Self::Released;
         DiskIoOp::Remove { file: FILE }
     }
 }
