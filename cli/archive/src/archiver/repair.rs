@@ -2,6 +2,7 @@
 //!
 //! A **lost range** has the operations whose objects are missing. It is filled from the cluster. If the cluster has dropped them, or an
 //! object cannot be read, a new snapshot makes the end restorable again. No gap is written then, so that a copy can still be put back.
+//! Expired operations do become holes, because a restore could otherwise reach none of the kept operations before them.
 
 use std::time::Duration;
 

@@ -211,7 +211,7 @@ fn describe(
             Some(last),
             format!(
                 "{} between {first} and {last} had expired before they were archived, and are stored as holes: keep the archiver \
-                 running, or raise the age in --expire",
+                 running, or raise the age in --expire; if these objects were lost and you have copies, replace the new objects by them",
                 count(operations, "operation")
             ),
         ),
