@@ -4,6 +4,7 @@ use raftlog_history::reader::ExpiredReadPolicy;
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tonic::Status;
 
 use super::wire;
@@ -37,4 +38,15 @@ pub(super) fn policy_of_watch(
     } else {
         ExpiredReadPolicy::SkipThrough(OperationIndex(watch.expired_through()))
     })
+}
+
+/// Whether a watch selects subjects of which some have expired, so that more may have by now.
+pub(super) fn overlaps_cutoff(watch: &WatchRequest, cutoffs: &ExpiryCutoffs) -> bool {
+    let of_subjects = watch.subjects.iter().map(|subject| cutoffs.of_subject(subject));
+    let of_prefixes = watch
+        .subject_prefixes
+        .iter()
+        .map(|prefix| cutoffs.highest_overlapping(prefix));
+    let highest = of_subjects.chain(of_prefixes).max();
+    highest.unwrap_or_else(|| cutoffs.highest()).0 > 0
 }

@@ -175,11 +175,13 @@ impl OperationLogService {
         Ok(Some(Box::new(admitted)))
     }
 
-    /// Keeps a lagging member from beginning a watch with erased data. Returns whether the watch has yet to wait for a leader: at the end
-    /// of the log it is not rejected, so that its client outlasts an outage.
+    /// Keeps a lagging member from beginning a watch with erased or expired data. Returns whether the watch has yet to wait for a leader:
+    /// at the end of the log it is not rejected, so that its client outlasts an outage.
     async fn check_erasures(&self, watch: &WatchRequest, from: OperationIndex) -> Result<bool, Status> {
+        let may_lack_removal = self.handle.may_lack_erasure()
+            || expired_reads::overlaps_cutoff(watch, &self.spawner.reader.cutoffs());
         // An archive applies erasures itself, and needs the last operations most when the majority is lost.
-        if watch.allow_stale || watch.until_current || watch.archiver || !self.handle.may_lack_erasure() {
+        if watch.allow_stale || watch.until_current || watch.archiver || !may_lack_removal {
             return Ok(false);
         }
         match self.spawner.contact.confirm().await {
@@ -277,6 +279,13 @@ impl OperationLog for OperationLogService {
             cursor = cursor.until(self.readable(request.allow_stale).await?, None);
         }
         let awaits_leader = self.check_erasures(&request, from).await?;
+        // A watch that waits sends `expired_through` before its first step, so it must not begin again under later cutoffs.
+        let policy = match policy {
+            ExpiredReadPolicy::SkipInitial if awaits_leader => {
+                ExpiredReadPolicy::SkipThrough(OperationIndex::MAX)
+            }
+            policy => policy,
+        };
         let guard = ExpiredReadGuard::new(policy, filter, from, reader.cutoffs());
         let cursor = cursor.guarded(guard).await?;
         let call = ReadStreamOptions {

@@ -5,6 +5,7 @@ mod grpc;
 mod http;
 mod sdks;
 
+use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::drivers::BuiltSdkTestDriver;
 use processes::released::{ReleasedBinaries, ReleasedVersion};
@@ -37,17 +38,7 @@ enum ExpiredJobStorage {
 
 impl ExpiredJobsFixture {
     async fn start(storage: ExpiredJobStorage) -> Self {
-        let flags = [
-            "--retain-all",
-            "--allow-erasure",
-            "--expire=jobs/=1s",
-            "--expire-grace=0s",
-            "--cors-origin",
-            ORIGIN,
-        ];
-        let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
-        options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-        let cluster = TestCluster::start(options).await;
+        let cluster = start_event_store(&["--allow-erasure", "--cors-origin", ORIGIN]).await;
         let http = TestHttpClient::at(cluster.address(1));
         http.events("subject=$expire", None).await.operation().await;
         let settings = json!({"start": "first", "order": "log", "prefixes": ["jobs/"]});
@@ -112,6 +103,17 @@ impl ExpiredJobsFixture {
     }
 }
 
+async fn start_event_store(node_flags: &[&str]) -> TestCluster {
+    let flags = [
+        &["--retain-all", "--expire=jobs/=1s", "--expire-grace=0s"][..],
+        node_flags,
+    ]
+    .concat();
+    let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    TestCluster::start(options).await
+}
+
 pub(crate) async fn wait_until_expired(http: &TestHttpClient, index: u64) {
     eventually("an operation to expire", async || {
         let response = http.get(&format!("/v1/operations/{index}")).await;
@@ -141,6 +143,22 @@ async fn readers_get_the_same_from_a_hole() {
     Box::pin(grpc::check(&log)).await;
     Box::pin(http::check(&log)).await;
     Box::pin(commands::check_current(&log)).await;
+}
+
+#[test_support::test]
+async fn only_a_watch_of_expiring_subjects_needs_a_leader() {
+    let mut cluster = start_event_store(&[]).await;
+    let http = TestHttpClient::at(cluster.address(1));
+    wait_until_expired(&http, http.append("jobs/a", "gone").await).await;
+    cluster.node(1).kill().await;
+    let mut client = api::operation_log(cluster.replicator_address(1));
+    for (prefix, begins) in [("orders/", true), ("jobs/", false)] {
+        let request = WatchRequest {
+            subject_prefixes: vec![prefix.to_owned()],
+            ..Default::default()
+        };
+        assert_eq!(client.watch(request).await.is_ok(), begins, "{prefix}");
+    }
 }
 
 #[test_support::test]
