@@ -93,6 +93,8 @@ pub(crate) struct SimConsumerClients {
     /// Workers acknowledge everything at once, and the owner only repairs.
     pub(crate) is_fault_free: bool,
     pub(super) scenario: ConsumerSimScenario,
+    /// The run has a pool of open queues, which workers that hang would fill too slowly.
+    pub(super) has_queue_pool: bool,
     filters: [&'static str; 3],
     pools: Vec<SimWorkerPool>,
     /// One in this many leases fails, and one in this many turns has a command that starts again or changes settings.
@@ -123,6 +125,7 @@ impl SimConsumerClients {
             random,
             is_fault_free: false,
             scenario: ConsumerSimScenario::Plain,
+            has_queue_pool: false,
             filters,
             pools: teams.into(),
             now: MonotonicTime(0),
@@ -207,7 +210,7 @@ impl SimConsumerClients {
 
     /// In limited runs, workers hang and extend more often, so that some extend a lease whose slot is taken.
     fn outlasts_slot(&mut self) -> bool {
-        self.scenario == ConsumerSimScenario::Limited && self.goes_wrong(3)
+        self.scenario == ConsumerSimScenario::Limited && !self.has_queue_pool && self.goes_wrong(3)
     }
 
     fn acknowledge(&mut self, at: usize, coverage: &mut SimCoverage) -> Option<SimConsumerCall> {

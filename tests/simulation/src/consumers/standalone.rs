@@ -206,6 +206,7 @@ impl ConsumerSimRun {
 
     fn with_pool(mut self) -> Self {
         let clients = &mut self.world.clients;
+        clients.has_queue_pool = true;
         self.limits.queues_max = clients.one_of(&[2, 3, 4, 8]);
         self.limits.pool_size = clients.one_of(&[5, 100, 100]);
         self.limits.round_part_bytes = clients.one_of(&[1, 1, 100]);
