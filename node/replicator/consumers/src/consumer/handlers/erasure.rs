@@ -76,10 +76,7 @@ impl<'a> ConsumerErasureHandler<'a> {
                     .iter()
                     .filter_map(|it| ErasureSelection::decode(OperationIndex(it.index), &it.data))
                 {
-                    let dormant = self
-                        .backlog
-                        .queues
-                        .select_dormant(|row| may_concern(&erasure, row.subject(), row.next, row.last));
+                    let dormant = self.dormant_candidates(&erasure);
                     self.forget_depths(&erasure, &dormant);
                     self.apply_erasure(now, &erasure, &dormant);
                     self.clear_errors_of_batches(&erasure, &dormant);
@@ -93,6 +90,20 @@ impl<'a> ConsumerErasureHandler<'a> {
             | ConsumerReadResult::Failed => return,
         }
         self.checkpoints.note_worker_changes();
+    }
+
+    /// The subjects whose dormant queues an erasure may concern.
+    fn dormant_candidates(&self, erasure: &ErasureSelection) -> Vec<Arc<str>> {
+        if erasure.prefixes.is_empty() && erasure.indexes.is_empty() {
+            return erasure
+                .subjects
+                .iter()
+                .map(|subject| Arc::from(&**subject))
+                .collect();
+        }
+        self.backlog
+            .queues
+            .select_dormant(|row| may_concern(erasure, row.subject(), row.next, row.last))
     }
 
     /// The queues that meet a condition, among the active ones and these dormant ones.

@@ -21,6 +21,8 @@ const WAITS_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) struct QueuePoolHandler<'a> {
     /// Pulls wait, and could get leases.
     has_takers: bool,
+    /// A worker is reserved for a last attempt, so its pull waits on purpose.
+    has_reservations: bool,
     checkpoints: &'a ConsumerCheckpointTracker,
     backlog: &'a mut DeliveryBacklog,
     retry_limit: &'a mut FailingRetryLimit,
@@ -32,6 +34,7 @@ impl<'a> QueuePoolHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             has_takers: !consumer.pulls.is_empty() && consumer.gives_leases(),
+            has_reservations: consumer.reservations.len() > 0,
             checkpoints: &consumer.checkpoints,
             backlog: &mut consumer.backlog,
             retry_limit: &mut consumer.retry_limit,
@@ -108,7 +111,10 @@ impl<'a> QueuePoolHandler<'a> {
 
     fn next_rotation(&self) -> Option<MonotonicTime> {
         // While reads are in progress, a pull may be waiting for those.
-        let is_untaken = self.has_takers && self.retry_limit.permits_retry() && !self.backlog.is_refilling();
+        let is_untaken = self.has_takers
+            && !self.has_reservations
+            && self.retry_limit.permits_retry()
+            && !self.backlog.is_refilling();
         self.resumption
             .next_rotation(&self.backlog.queues)
             .filter(|_| is_untaken)

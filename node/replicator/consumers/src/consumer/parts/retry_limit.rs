@@ -10,6 +10,8 @@ use raftlog_time::MonotonicTime;
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// Time alone saves up the credit for this many retries.
 const SAVED_MAX: i32 = 20;
+/// A failure leaves at most the credit of one second.
+const CREDIT_AFTER_FAILURE_MAX: i32 = 200;
 /// The bound of the credit that successes give back, and of the successes that count.
 const SUCCESSES_MAX: i32 = 2_048;
 
@@ -70,5 +72,6 @@ impl FailingRetryLimit {
 
     pub(crate) fn retry_failed(&mut self) {
         self.successes = 0;
+        self.credit = self.credit.min(CREDIT_AFTER_FAILURE_MAX);
     }
 }
