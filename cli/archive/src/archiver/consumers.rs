@@ -5,6 +5,7 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::table_pause::ConsumerTablePause;
 use super::{ArchiverEvent, ArchiverSession};
 use crate::{
     consumers, delivery,
@@ -16,8 +17,6 @@ use crate::{
 
 /// Minimum interval between requests for the table, however short the flush interval is.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// The next table waits this long for each dormant queue of the last, so that large tables take about 50 KB a second.
-const PAUSE_PER_DORMANT_QUEUE: Duration = Duration::from_micros(1_500);
 /// Time limit for the table of an archiver that is stopped, so that a lost cluster does not delay it.
 const FINAL_TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,7 +34,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
 
     /// Archives the table of consumers now, however large it is.
     pub(super) async fn archive_consumers(&self) -> Result<(), ArchiveError> {
-        self.next_table.set(None);
+        self.table_pause.replace(None);
         self.archive_due_state().await
     }
 
@@ -61,7 +60,13 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
 
     async fn archive_table(&self) -> Result<(), ArchiveError> {
         // Consumers need a feature level at which operations have attributes.
-        if self.attributes_from.get() == 0 || self.next_table.get() > Some(Instant::now()) {
+        if self.attributes_from.get() == 0
+            || self
+                .table_pause
+                .borrow()
+                .as_ref()
+                .is_some_and(|pause| !pause.is_check_due(Instant::now()))
+        {
             return Ok(());
         }
         let previous = self.table.get();
@@ -77,18 +82,21 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
             time: asked,
         };
         if table.revision > previous.revision {
+            if self
+                .table_pause
+                .borrow_mut()
+                .as_mut()
+                .is_some_and(|pause| pause.defers(Instant::now(), &table.consumers))
+            {
+                return Ok(());
+            }
             let sighting = ConsumerTableChangeWindow {
                 time: (self.wall)(),
                 previous,
             };
-            let rows = table
-                .consumers
-                .values()
-                .flat_map(|consumer| consumer.rows.values());
-            let dormant: u32 = rows.map(|row| u32::from(row.extent.is_some())).sum();
+            let pause = ConsumerTablePause::after(Instant::now(), &table.consumers);
             let bytes = consumers::write(self.store, self.cluster, table, sighting).await?;
-            self.next_table
-                .set(Some(Instant::now() + PAUSE_PER_DORMANT_QUEUE * dormant));
+            self.table_pause.replace(Some(pause));
             self.set_size(self.bytes.get().saturating_add(bytes));
         }
         self.table.set(observed);

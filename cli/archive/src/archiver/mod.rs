@@ -11,6 +11,7 @@ mod maintenance;
 mod repair;
 mod resume;
 mod rollback;
+pub(crate) mod table_pause;
 
 use std::{
     cell::{Cell, RefCell},
@@ -165,8 +166,7 @@ struct ArchiverSession<'a, S> {
     seen_level: Cell<FeatureLevel>,
     /// The last attempt to archive the table, the progress or the feature level has failed.
     table_fails: Cell<bool>,
-    /// No table is due before this time.
-    next_table: Cell<Option<tokio::time::Instant>>,
+    table_pause: RefCell<Option<table_pause::ConsumerTablePause>>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
     arrived: Notify,
     /// The last archived operation.
@@ -348,7 +348,7 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
             level: Cell::new(level::highest(contents.levels.iter())),
             seen_level: Cell::new(level::highest(contents.levels.iter())),
             table_fails: Cell::new(false),
-            next_table: Cell::new(None),
+            table_pause: None.into(),
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),
             awaited: watch::Sender::new(0),

@@ -193,6 +193,25 @@ fn without_workers() -> StoredConsumers {
 }
 
 #[test]
+fn only_progress_waits_after_a_table_with_dormant_queues() {
+    use crate::archiver::table_pause::ConsumerTablePause;
+    let now = tokio::time::Instant::now();
+    let mut all = without_workers();
+    assert!(!ConsumerTablePause::after(now, &all).defers(now, &all));
+    for row in all.get_mut("c").unwrap().rows.values_mut() {
+        row.extent = Some(stored::StoredQueueExtent { span: 0, depth: 1 });
+    }
+    let mut pause = ConsumerTablePause::after(now, &all);
+    all.get_mut("c").unwrap().rows.clear();
+    assert!(!pause.is_check_due(now) && pause.defers(now, &all));
+    assert!(!pause.defers(now + Duration::from_secs(1), &all));
+    let mut reset = all.clone();
+    reset.get_mut("c").unwrap().position = OperationIndex(0);
+    all.insert("new".into(), all["c"].clone());
+    assert!(!pause.defers(now, &reset) && !pause.defers(now, &all));
+}
+
+#[test]
 fn dormant_queues_span_entries_and_forget_their_waits_too() {
     let mut all = with_workers();
     let rows = &mut all.get_mut("c").unwrap().rows;
