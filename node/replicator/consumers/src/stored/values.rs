@@ -34,7 +34,7 @@ pub struct StoredQueueRow {
     pub attempts: u32,
     /// Set if the queue has postponements, or its last failure began a long wait. The wait may have ended since.
     pub wait: Option<StoredRetryWait>,
-    /// Why the last attempt has failed. It is stored only for the oldest queues that are parked or have a `wait`.
+    /// Why the last attempt has failed. Its beginning is stored for dormant queues, and for the oldest others that are parked or have a `wait`.
     pub error: String,
     /// Set if the queue is dormant.
     pub extent: Option<StoredQueueExtent>,

@@ -172,6 +172,32 @@ fn errors_beyond_the_share_are_shared_or_cut() {
 }
 
 #[test]
+fn errors_beyond_the_share_survive_a_change_of_leader() {
+    let mut fixture = pooled(100, 5_000);
+    append_subjects(&mut fixture, 2_000..2_500, 43);
+    end_all(&mut fixture, LeaseAction::Park, |_| "€".repeat(100));
+    // These queues are loaded first, and have more different errors than can be shared.
+    append_subjects(&mut fixture, 0..1_500, 43);
+    end_all(&mut fixture, LeaseAction::Park, |lease| {
+        lease.subject.trim_start_matches('0').repeat(50)
+    });
+    fixture.wait(SECOND);
+    let before = fixture.stored().unwrap().rows;
+    fixture.hand_over();
+    for (after_index, error) in [(499, "€".repeat(33)), (1_999, "1499".repeat(10))] {
+        let page = fixture.list(v1::ListQueuesRequest {
+            after_index,
+            ..fixture.list_request()
+        });
+        assert_eq!(page.queues[0].error, error);
+    }
+    fixture.wait(SECOND);
+    for (subject, row) in fixture.stored().unwrap().rows {
+        assert_eq!(row.error, before[&subject].error);
+    }
+}
+
+#[test]
 fn failing_retries_are_limited_and_hold_up_neither_a_first_retry_nor_the_recovery() {
     const STEP: Duration = Duration::from_millis(50);
     let mut fixture = pooled(2_000, 50_000);

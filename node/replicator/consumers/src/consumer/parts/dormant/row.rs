@@ -7,13 +7,15 @@ use std::sync::Arc;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, QueueDepth};
+use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, QueueDepth, truncated};
 use crate::stored::{QueueWaitCause, StoredQueueExtent, StoredQueueRow, StoredRetryWait};
 
 /// The dormant queues of a consumer share up to this many different errors.
 const SHARED_ERRORS_MAX: usize = 1_024;
 /// A queue keeps this much of any further error.
 const OWN_ERROR_BYTES_MAX: usize = 40;
+/// A stored row has this much of the error. While a new leader loads the table, it has both forms of each queue in memory.
+const STORED_ERROR_BYTES_MAX: usize = 100;
 
 /// The errors that dormant queues share. An error is forgotten with its last queue, because it may quote erased data.
 #[derive(Debug, Default)]
@@ -21,7 +23,11 @@ pub(super) struct SharedQueueErrors(BTreeSet<Arc<String>>);
 
 impl SharedQueueErrors {
     fn share(&mut self, queue: &OpenQueue) -> Option<Arc<String>> {
-        if !queue.error.is_empty() && self.0.len() < SHARED_ERRORS_MAX && !self.0.contains(&queue.error) {
+        // When a table is loaded, the errors that were cut must not displace those that were shared.
+        if queue.error.len() <= OWN_ERROR_BYTES_MAX {
+            return None;
+        }
+        if self.0.len() < SHARED_ERRORS_MAX && !self.0.contains(&queue.error) {
             self.0.insert(Arc::new(queue.error.clone()));
         }
         self.0.get(&queue.error).cloned()
@@ -161,13 +167,16 @@ impl DormantQueue {
                 postponements: self.postponements,
             });
         let depth = u32::try_from(self.depth).ok().filter(|_| self.is_depth_tracked);
+        // Loading restores the error of no other queue.
+        let has_failure = is_parked || wait.is_some() || self.failures > 0;
+        let error = if has_failure { self.error() } else { "" };
         StoredQueueRow {
             next: self.next,
             time: self.time,
             is_parked,
             attempts: self.failures,
             wait,
-            error: String::new(),
+            error: truncated(error, STORED_ERROR_BYTES_MAX),
             extent: Some(StoredQueueExtent {
                 span: span(self.next, self.last),
                 depth: depth.unwrap_or(0),

@@ -23,7 +23,7 @@ pub(crate) struct QueueAllowance {
 pub(super) enum IdleQueueKind {
     /// The token of its expired lease still works.
     WithToken,
-    /// Its error may be stored.
+    /// Less of its error would be stored.
     WithStoredError,
     /// This variant has to be the last, because it determines the number of kinds.
     Other,
