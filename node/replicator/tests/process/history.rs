@@ -200,6 +200,7 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.confirms_contact = true;
     let mut stalled = watch(&program, from(1)).await.unwrap();
     let mut others = Vec::new();
     for _ in 0..9 {
@@ -214,7 +215,11 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
         feed(&mut node, &mut log, 10).await;
         let last = log.0.len() as u64;
         for stream in &mut others {
-            let (all, _) = read_to(stream, last).await;
+            // The node goes on confirming its contact, because the other watches wait meanwhile.
+            let (all, _) = tokio::select! {
+                read = read_to(stream, last) => read,
+                ended = node.ended() => panic!("{ended:?}"),
+            };
             assert!(all.iter().map(|operation| operation.index).eq(seen + 1..=last));
         }
         seen = last;

@@ -104,6 +104,8 @@ pub(crate) struct MockNode {
     executor: ExecutorStatus,
     /// The executed index that would survive a crash, as the replicator last reported it.
     pub(crate) durable_executed_index: u64,
+    /// Whether [`MockNode::next`] responds to requests for a read index. Otherwise, watches end after 5 s without an operation.
+    pub(crate) confirms_contact: bool,
 }
 
 impl MockNode {
@@ -149,6 +151,7 @@ impl MockNode {
             responses,
             executor: ExecutorStatus::default(),
             durable_executed_index: 0,
+            confirms_contact: false,
         })
     }
 
@@ -227,6 +230,16 @@ impl MockNode {
                 other => {
                     if let Some(Answer::Progress(progress)) = &other {
                         self.durable_executed_index = progress.durable_executed_index;
+                    }
+                    if self.confirms_contact
+                        && let Some(Answer::ReadIndex(request)) = &other
+                    {
+                        let confirmation = ReadIndexAnswer {
+                            id: request.id,
+                            index: self.durable_executed_index,
+                            refused: false,
+                        };
+                        self.send(Message::ReadIndex(confirmation)).await;
                     }
                     return Ok(other);
                 }
