@@ -75,6 +75,8 @@ pub(crate) struct ExpiryPlanner {
     is_record_current: bool,
     /// The cutoffs of `record`, or of a later proposal.
     proposed: ExpiryCutoffs,
+    /// The advances of the last proposal, until it is known whether the node has committed it.
+    uncommitted: Vec<CutoffAdvance>,
     progress: BTreeMap<String, ExpiryRuleProgress>,
     pub(crate) to_store: ProgressToStore,
     /// The log or a disk is too full for ordinary checkpoints.
@@ -127,6 +129,7 @@ impl ExpiryPlanner {
         context: &mut ConsumerContext,
     ) {
         self.awaited_commit.take_if(|awaited| *awaited <= commit);
+        self.report_unfinished(context);
         let is_idle = matches!(self.phase, ExpiryPlannerPhase::Idle);
         let Some(request) = context.expiry_request.take_if(|_| is_idle) else {
             return;
@@ -155,6 +158,8 @@ impl ExpiryPlanner {
                 self.record = record.appended_at(time.0);
                 // The node may have discarded the last proposal.
                 self.proposed.clone_from(&self.record.cutoffs);
+                self.report_unfinished(context);
+                self.uncommitted.clear();
                 self.is_record_current = true;
                 self.begin_review(now, request, consumers, context);
             }
@@ -176,32 +181,22 @@ impl ExpiryPlanner {
     pub(crate) fn propose(
         &mut self,
         consumers: &ConsumersByName,
-        context: &mut ConsumerContext,
+        context: &ConsumerContext,
     ) -> Option<ExpiryRecord> {
-        let ExpiryPlannerPhase::Reviewed(review) = &self.phase else {
+        let ExpiryPlannerPhase::Reviewed(review) = &mut self.phase else {
             return None;
         };
-        let mut record = self.successor(&review.request, context);
-        for advance in &review.advances {
+        let advances = std::mem::take(&mut review.advances);
+        let request = Arc::clone(&review.request);
+        let mut record = self.successor(&request, context);
+        for advance in advances {
             if !has_room_for(&advance.prefix, &record.cutoffs) || !advance.is_still_safe(consumers) {
                 continue;
             }
             record.expire(&advance.prefix, advance.cutoff, advance.operations);
             let progress = self.progress.entry(advance.prefix.clone()).or_default();
-            progress.moved_at = review.request.time;
-            for (consumer, operations) in advance.unfinished.iter().cloned() {
-                progress.unfinished_operations += operations;
-                let prefix = advance.prefix.clone();
-                emit(
-                    ExpiryEffect::UnfinishedExpire {
-                        consumer,
-                        prefix,
-                        operations,
-                        through: advance.cutoff,
-                    },
-                    context,
-                );
-            }
+            progress.moved_at = request.time;
+            self.uncommitted.push(advance);
         }
         if record == self.record {
             self.phase = ExpiryPlannerPhase::Idle;
@@ -218,6 +213,28 @@ impl ExpiryPlanner {
             self.phase = ExpiryPlannerPhase::Idle;
             self.is_record_current = false;
             context.expiry_request = None;
+        }
+    }
+
+    /// Counts and logs the unfinished operations of the advances that are committed by now.
+    fn report_unfinished(&mut self, context: &mut ConsumerContext) {
+        for advance in std::mem::take(&mut self.uncommitted) {
+            let recorded = self.record.cutoffs.get(&advance.prefix);
+            if recorded.max(context.cutoffs.get(&advance.prefix)) < advance.cutoff {
+                self.uncommitted.push(advance);
+                continue;
+            }
+            let progress = self.progress.entry(advance.prefix.clone()).or_default();
+            for (consumer, operations) in advance.unfinished {
+                progress.unfinished_operations += operations;
+                let effect = ExpiryEffect::UnfinishedExpire {
+                    consumer,
+                    prefix: advance.prefix.clone(),
+                    operations,
+                    through: advance.cutoff,
+                };
+                emit(effect, context);
+            }
         }
     }
 

@@ -24,7 +24,7 @@ pub enum ExpiryEffect {
         prefix: String,
         /// The number of operations.
         operations: u64,
-        /// The proposed cutoff.
+        /// The committed cutoff.
         through: OperationIndex,
     },
 }

@@ -199,6 +199,22 @@ fn second_age_takes_unfinished_operations_and_counts_them() {
 }
 
 #[test]
+fn discarded_proposal_counts_no_unfinished_operations() {
+    let mut fixture = ConsumerFixture::with("j/1 j/2", defaults()).expiring("j/=20s..40s");
+    fixture.commits = false;
+    fixture.request_review(41);
+    fixture.run_expiry_queries();
+    // The node confirms the proposal without appending it.
+    assert!(fixture.uncommitted.take().unwrap().expiry.is_some());
+    fixture.commits = true;
+    fixture.control(ConsumersControl::Committed);
+    assert_eq!(fixture.expiry.unfinished, 0);
+    assert_eq!(fixture.review(43), 2);
+    assert_eq!(fixture.expiry.unfinished, 2);
+    assert_eq!(fixture.expiry.status[0].unfinished_operations, 2);
+}
+
+#[test]
 fn reset_either_stops_a_cutoff_or_is_rejected() {
     let mut fixture = ConsumerFixture::with("j/1 j/2 o", starting(At::New(true))).expiring("j/=20s");
     fixture.request_review(30);

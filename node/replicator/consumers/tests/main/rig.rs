@@ -61,7 +61,7 @@ pub(crate) struct ConsumerFixture {
     table: ReplicatedKvTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
-    uncommitted: Option<ConsumerStateDeltaCheckpoint>,
+    pub(crate) uncommitted: Option<ConsumerStateDeltaCheckpoint>,
     pub(crate) checkpoints: Vec<ConsumerStateDeltaCheckpoint>,
     reads: VecDeque<ConsumerReadRequest>,
     last_call: u64,
