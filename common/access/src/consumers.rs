@@ -9,6 +9,7 @@ use tonic::Status;
 use crate::audit::{AuditLog, ForceFlag};
 use crate::guard::AccessGuard;
 use crate::identity::CallerIdentity;
+use crate::prefixes::EXPIRE_SUBJECT;
 use crate::rejections::forbidden;
 use crate::rules::{Permission, TO_CONSUME, certificate_names};
 
@@ -50,7 +51,8 @@ impl AccessGuard {
         ))
     }
 
-    /// Checks pulled leases against this node's current rules, before they are sent to the client. A limited client gets no hashes.
+    /// Checks pulled leases against this node's current rules, before they are sent to the client. A limited client gets no hashes,
+    /// and no data of `$expire`.
     pub fn check_leases(&self, identity: &CallerIdentity, pulled: &mut PullResponse) -> Result<(), Status> {
         if !self.hides_operations_from(Some(identity)) {
             return Ok(());
@@ -69,6 +71,9 @@ impl AccessGuard {
             }
             operation.running_hash = 0;
             operation.attributes_hash = 0;
+            if operation.subject == EXPIRE_SUBJECT {
+                operation.data.clear();
+            }
         }
         Ok(())
     }

@@ -75,6 +75,9 @@ impl PrefixAccessLimits {
         if texts.iter().all(String::is_empty) {
             return Err(self.needs_all(Permission::Read, "reading without a subject or prefix"));
         }
+        if texts.iter().any(|text| text == EXPIRE_SUBJECT) {
+            return Err(self.needs_all(Permission::Read, "the subject $expire"));
+        }
         let check = |text: &String| self.check(Permission::Read, "a subject or prefix", text);
         texts.iter().try_for_each(check)
     }
@@ -82,9 +85,6 @@ impl PrefixAccessLimits {
     fn check(&self, needed: Permission, what: &str, text: &str) -> Result<(), Status> {
         if self.granted.covers(needed, text) {
             return Ok(());
-        }
-        if !text.is_empty() && EXPIRE_SUBJECT.starts_with(text) {
-            return Err(self.needs_all(needed, "the subject $expire"));
         }
         let Self { identity, .. } = self;
         let rule = self.granted.rule(&[needed], text);

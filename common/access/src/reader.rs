@@ -6,12 +6,13 @@ use std::sync::{Arc, OnceLock};
 
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::streams::loads::PartialReadManyOutcomes;
+use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::{ListSubjectsRequest, ReadRequest};
 use tonic::{Code, Status};
 
 use crate::identity::CallerIdentity;
 use crate::limits::PrefixAccessLimits;
-use crate::prefixes::granted_by;
+use crate::prefixes::{EXPIRE_SUBJECT, without_expiry};
 use crate::rules::Permission;
 
 /// How much a replicator may reveal in its response to an authorized call.
@@ -88,30 +89,37 @@ impl ReadAuthorizer {
         Ok(self.visibility())
     }
 
-    /// Replaces the prefix `$` in the filter of a limited client by the subjects that it stands for in a rule, which leave out `$expire`.
-    pub fn narrow_reserved(&self, prefixes: &mut Vec<String>) {
+    /// Replaces the prefix `$` in the filter of a limited client by the reserved subjects other than `$expire`, if the filter has room.
+    /// Otherwise, the replicator sends `$expire` without its data.
+    pub fn narrow_reserved(&self, subjects: &[String], prefixes: &mut Vec<String>) {
         if self.limits().is_none() {
             return;
         }
-        for prefix in std::mem::take(prefixes) {
-            let narrowed = granted_by(&prefix);
-            if prefix.is_empty() || narrowed.is_empty() {
-                prefixes.push(prefix);
+        let mut narrowed = Vec::new();
+        for prefix in &*prefixes {
+            let others = without_expiry(prefix);
+            if prefix.is_empty() || others.is_empty() {
+                narrowed.push(prefix.clone());
             } else {
-                prefixes.extend(narrowed);
+                narrowed.extend(others);
             }
+        }
+        if subjects.len() + narrowed.len() <= FILTERS_MAX {
+            *prefixes = narrowed;
         }
     }
 
     /// Like [`Self::check`]. Only the replicator knows the subject of an index, so a limited client's request for one gets its prefixes.
     pub fn check_read(&self, request: &mut ReadRequest) -> Result<AuthorizedReadScope, Status> {
-        self.narrow_reserved(&mut request.subject_prefixes);
+        self.narrow_reserved(&request.subjects, &mut request.subject_prefixes);
         let has_filter = !(request.subjects.is_empty() && request.subject_prefixes.is_empty());
         let is_for_one = !has_filter && request.to_index == request.from_index.max(1);
         let Some(limits) = self.limits().filter(|_| is_for_one) else {
             return self.check(&request.subjects, &request.subject_prefixes);
         };
         request.subject_prefixes = limits.granted.prefixes(&[Permission::Read]);
+        request.subject_prefixes.retain(|prefix| prefix != EXPIRE_SUBJECT);
+        self.narrow_reserved(&[], &mut request.subject_prefixes);
         self.check(&[], &request.subject_prefixes)?;
         Ok(AuthorizedReadScope::LimitedToOne)
     }

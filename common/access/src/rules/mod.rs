@@ -12,7 +12,6 @@ use raftlog_tls::TlsMode;
 use serde::Deserialize;
 
 use crate::identity::CallerIdentity;
-use crate::prefixes::{EXPIRE_SUBJECT, granted_by};
 use crate::table::LimitedClientAccess;
 pub(crate) use granted::GrantedPermissions;
 use granted::{LIMITABLE, PrefixesByPermission};
@@ -320,7 +319,7 @@ impl AccessFile {
             }
             for (permission, list) in LIMITABLE.iter().zip(limited.entry(principal).or_default()) {
                 if rule.may.contains(permission) {
-                    list.extend(prefixes.iter().flat_map(|prefix| granted_by(prefix)));
+                    list.extend_from_slice(prefixes);
                 }
             }
         }
@@ -352,12 +351,6 @@ impl AccessFile {
                     "Access rule {number} has the prefix {}, but * and > are not wildcards: give only the text before them",
                     YamlScalar(wild)
                 ));
-            }
-            if let Some(reserved) = prefixes.iter().find(|it| EXPIRE_SUBJECT.starts_with(it.as_str())) {
-                warnings.push(format!(
-                    "Access rule {number} has the prefix {}, but {EXPIRE_SUBJECT} needs read for all subjects: give whole subjects such as \
-                     $erase, in the rule and in the client's filter",
-YamlScalar(reserved)));
             }
             let own = AccessPrincipal::of(rule.who.clone()).and_then(|name| rules.principals.get(&name));
             let is_unlimited =

@@ -254,16 +254,11 @@ fn rules_that_allow_more_or_less_than_they_seem_to_get_a_warning() {
 }
 
 #[test]
-fn no_rule_with_prefixes_covers_the_subject_of_expiry() {
-    let file = r#"rules: [{who: {commonName: a}, may: [read], prefixes: ["$", "$expire"]}]"#;
+fn rule_with_the_reserved_prefix_allows_filters_with_it() {
+    let file = r#"rules: [{who: {commonName: a}, may: [read], prefixes: ["$"]}]"#;
     let rules = AccessFile::parse(file).unwrap().rules().unwrap().unwrap();
     let granted = rules.granted(&certificate("a", "x"));
-    for (text, is_covered) in [
-        ("$erase", true),
-        ("$tick", true),
-        ("$", false),
-        ("$expire", false),
-    ] {
+    for (text, is_covered) in [("$erase", true), ("$tick", true), ("$", true), ("a", false)] {
         assert_eq!(granted.covers(Permission::Read, text), is_covered, "{text}");
     }
 }

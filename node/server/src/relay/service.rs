@@ -93,7 +93,8 @@ impl OperationLog for LogReadRelay {
 
     async fn watch(&self, mut request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let client = ReadAuthorizer::of(request.extensions());
-        client.narrow_reserved(&mut request.get_mut().subject_prefixes);
+        let given = request.get_mut();
+        client.narrow_reserved(&given.subjects, &mut given.subject_prefixes);
         let watch = request.get_ref();
         let visibility = client.check(&watch.subjects, &watch.subject_prefixes)?;
         let slot = self.slot_of(StreamSlotKind::of_watch(watch), &request)?;

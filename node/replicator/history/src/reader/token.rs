@@ -10,6 +10,7 @@ use std::fmt;
 use raftlog_application::restored::is_after_erasure;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
@@ -49,7 +50,7 @@ enum ResumeTokenFingerprint {
 pub enum LogHashVisibility {
     /// The reader may read all operations.
     Shown,
-    /// The reader may read only some operations.
+    /// The reader may read only some operations. It gets no data of `$expire` either, which name the prefixes of all clients.
     Hidden,
 }
 
@@ -58,6 +59,9 @@ impl LogHashVisibility {
         if self == Self::Hidden {
             operation.running_hash = 0;
             operation.attributes_hash = 0;
+            if operation.subject == EXPIRE_SUBJECT {
+                operation.data.clear();
+            }
         }
     }
 }
@@ -396,6 +400,23 @@ mod tests {
             };
             let expected = is_same.then_some(()).ok_or(reason::OTHER_PAST.to_owned());
             assert_eq!(reason_of(token.check_proof(ours)), expected, "{token} {ours:?}");
+        }
+    }
+
+    #[test]
+    fn limited_reader_gets_no_data_of_expiry() {
+        for (visibility, subject, bytes) in [
+            (LogHashVisibility::Hidden, EXPIRE_SUBJECT, 0),
+            (LogHashVisibility::Hidden, "$erase", 2),
+            (LogHashVisibility::Shown, EXPIRE_SUBJECT, 2),
+        ] {
+            let mut operation = LoggedOperation {
+                subject: subject.into(),
+                data: "{}".into(),
+                ..LoggedOperation::default()
+            };
+            visibility.apply(&mut operation);
+            assert_eq!(operation.data.len(), bytes, "{visibility:?} {subject}");
         }
     }
 }

@@ -241,7 +241,7 @@ impl OperationLog for OperationLogService {
 
     async fn watch(&self, mut request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (_, visibility) = check(&mut request, |client, it| {
-            client.narrow_reserved(&mut it.subject_prefixes);
+            client.narrow_reserved(&it.subjects, &mut it.subject_prefixes);
             client.check(&it.subjects, &it.subject_prefixes)
         })?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);

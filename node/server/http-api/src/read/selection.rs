@@ -101,6 +101,7 @@ impl HttpLogReadOptions {
     /// reads one index without a filter, its prefixes become the filter of the view.
     pub(super) fn check(&mut self, reader: &ReadAuthorizer) -> Result<AuthorizedReadScope, Status> {
         self.view.visibility = if self.follows {
+            reader.narrow_reserved(&self.view.subjects, &mut self.view.prefixes);
             reader.check(&self.view.subjects, &self.view.prefixes)?
         } else {
             let mut read = self.read();
