@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use crate::error::Class;
 
+/// An append is retried only if this time, or a shorter delay once more, is left for the response. An attempt that the timeout cuts off
+/// turns "not appended" into "outcome unknown".
+const LAST_APPEND_ATTEMPT_MIN: Duration = Duration::from_millis(200);
+
 /// The delay between attempts: exponential with jitter, up to a maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
@@ -152,7 +156,13 @@ impl CallRetryState {
             return CallRetryDecision::Stop(self.final_outcome(verdict));
         }
         let delay = self.next_delay(failure, random);
-        if delay >= remaining {
+        let is_certain_failure = self.kind.appends && !self.maybe_appended;
+        let attempt_min = if is_certain_failure {
+            delay.min(LAST_APPEND_ATTEMPT_MIN)
+        } else {
+            Duration::ZERO
+        };
+        if delay >= remaining.saturating_sub(attempt_min) {
             CallRetryDecision::Stop(self.timed_out())
         } else {
             CallRetryDecision::Retry(delay)
@@ -235,6 +245,19 @@ mod tests {
             Duration::from_millis(10),
             "random is clamped"
         );
+    }
+
+    #[test]
+    fn rejected_append_is_not_retried_at_the_last_moment() {
+        let kind = CallRetryProperties {
+            appends: true,
+            repeatable: true,
+        };
+        let backoff = Backoff::default();
+        let remaining = backoff.base + Duration::from_millis(1);
+        let after = |failure| CallRetryState::new(backoff, 1, kind).failed(failure, remaining, 1.0);
+        assert_eq!(after(RETRY), CallRetryDecision::Stop(FailedCallOutcome::TimedOut));
+        assert_eq!(after(LOST), CallRetryDecision::Retry(backoff.base));
     }
 
     fn outcome_after(
