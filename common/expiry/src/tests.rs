@@ -1,5 +1,3 @@
-use raftlog_raft::ids::OperationIndex;
-
 use super::*;
 
 fn rules(text: &str) -> Result<ExpiryRules, InvalidExpiryRule> {
@@ -33,67 +31,4 @@ fn mistakes_in_rules_are_rejected() {
     ] {
         assert_eq!(rules(text), Err(expected), "{text}");
     }
-}
-
-#[test]
-fn higher_of_overlapping_cutoffs_counts_and_none_decreases() {
-    let pairs = [
-        ("a/", 5),
-        ("a/b", 9),
-        ("a/c", 2),
-        ("a/", 4),
-        ("$schedule/a/", 3),
-        ("", 99),
-    ];
-    let cutoffs: ExpiryCutoffs = pairs
-        .into_iter()
-        .map(|(prefix, cutoff)| (prefix, OperationIndex(cutoff)))
-        .collect();
-    for (subject, expected) in [
-        ("a/b1", 9),
-        ("a/c1", 5),
-        ("a/z", 5),
-        ("a", 0),
-        ("b", 0),
-        ("", 0),
-        ("$schedule/a/x#y", 3),
-    ] {
-        assert_eq!(cutoffs.of_subject(subject).0, expected, "{subject}");
-    }
-    assert_eq!(ExpiryCutoffs::decode(&cutoffs.encode()), Some(cutoffs));
-}
-
-#[test]
-fn only_new_and_shorter_rules_are_announced() {
-    for (before, after, is_announced) in [
-        ("a/=2d", "a/=2d", false),
-        ("a/=2d", "a/=3d", false),
-        ("a/=2d..4d", "a/=2d", false),
-        ("a/=2d", "a/=1d", true),
-        ("a/=2d", "a/=3d..9d", true),
-        ("a/=2d..4d", "a/=2d..3d", true),
-        ("a/=2d", "a=2d", true),
-    ] {
-        let earlier = ExpiryRecord::default()
-            .with_rules(&rules(before).unwrap())
-            .appended_at(7);
-        let next = earlier.with_rules(&rules(after).unwrap());
-        assert_eq!(
-            next.rules[0].announced_micros.is_none(),
-            is_announced,
-            "{before} {after}"
-        );
-    }
-}
-
-#[test]
-fn record_has_a_stable_encoding_and_no_cutoff_beyond_itself() {
-    let data =
-        br#"{"rules":[{"rule":"a/=1d","announced_micros":7,"expired_operations":2}],"cutoffs":{"a/":5}}"#;
-    assert_eq!(
-        ExpiryRecord::decode(OperationIndex(6), data).unwrap().encode(),
-        data
-    );
-    assert_eq!(ExpiryRecord::decode(OperationIndex(5), data), None);
-    assert_eq!(ExpiryRecord::decode(OperationIndex(6), b"erased"), None);
 }

@@ -1,9 +1,9 @@
-//! The types of `raftlog-expiry`, the operation that carries an [`ExpiryRecord`], and the request that leads to it.
+//! The types of expiry, the operation that carries an [`ExpiryRecord`], and the request that leads to it.
 
 use std::time::Duration;
 
 pub use raftlog_application::expire_operation;
-pub use raftlog_expiry::*;
+pub use raftlog_application::expiry::*;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;

@@ -13,6 +13,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::Submission;
+use crate::expiry::EXPIRE_SUBJECT;
 use crate::table::KvTableGroupChange;
 
 /// A daily archiver keeps the gate closed, even if it misses a run.
@@ -154,7 +155,9 @@ impl Submission {
     /// Whether it is an `$expire` operation, which is always a submission of its own.
     pub(crate) fn uses_gated_feature(&self) -> bool {
         let first = self.operations.parts().next();
-        first.is_some_and(|(envelope, _)| EncodedSubjectAndHeaders::subject_of(envelope) == b"$expire")
+        first.is_some_and(|(envelope, _)| {
+            EncodedSubjectAndHeaders::subject_of(envelope) == EXPIRE_SUBJECT.as_bytes()
+        })
     }
 }
 

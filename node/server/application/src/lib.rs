@@ -42,6 +42,7 @@ mod clock;
 pub mod codec;
 pub mod consensus;
 pub mod entry;
+pub mod expiry;
 pub mod feature_gate;
 pub mod keys;
 pub mod log_state;

@@ -1,12 +1,12 @@
 //! Appends the `$expire` operations that the leader's replicator proposes. Followers need no rule: each is an ordinary submission.
 
 use bytes::Bytes;
-use raftlog_expiry::{EXPIRE_SUBJECT, ExpiryRecord};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::RaftReplica;
 use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use crate::entry::{Payload, Submission, SubmissionOperations};
+use crate::expiry::{EXPIRE_SUBJECT, ExpiryRecord};
 
 /// The envelope and the data of the `$expire` operation with this record.
 pub fn expire_operation(record: &ExpiryRecord) -> (EncodedSubjectAndHeaders, Bytes) {

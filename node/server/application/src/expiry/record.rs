@@ -3,7 +3,7 @@
 use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::{ExpiryCutoffs, ExpiryRule, ExpiryRules};
+use super::{ExpiryCutoffs, ExpiryRule, ExpiryRules};
 
 /// The subject of the operations that announce rules and move cutoffs. Only a leader appends them.
 pub const EXPIRE_SUBJECT: &str = "$expire";

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::prefixes_overlap;
+use super::prefixes_overlap;
 
 /// A leader gives no further prefix a cutoff once there are this many.
 pub const CUTOFFS_MAX: usize = 256;
