@@ -448,11 +448,26 @@ impl ReplicatedState {
         if self.feature_level < FeatureLevel::EXPIRY || self.feature_gate == FeatureGateState::Used {
             return;
         }
-        if let Payload::ArchiverCall(call) = payload {
-            self.feature_gate = FeatureGateState::Called(*call);
-        } else if payload.submission().is_some_and(Submission::uses_gated_feature)
-            || matches!(payload, Payload::ConsumerCheckpoint(changes) if changes.0.iter().any(table::KvTableGroupChange::uses_gated_feature))
-        {
+        let is_use = match payload {
+            Payload::ArchiverCall(call) => {
+                self.feature_gate = FeatureGateState::Called(*call);
+                false
+            }
+            Payload::Submission(submission) => submission.uses_gated_feature(),
+            Payload::ConsumerCheckpoint(changes) => changes
+                .0
+                .iter()
+                .any(table::KvTableGroupChange::uses_gated_feature),
+            Payload::Noop
+            | Payload::Operation(_)
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => false,
+        };
+        if is_use {
             self.feature_gate = FeatureGateState::Used;
         }
     }
