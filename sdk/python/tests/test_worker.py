@@ -5,9 +5,10 @@ import socket
 import threading
 import unittest
 from datetime import timedelta
+from typing import Any
 from unittest import mock
 
-from raftlog import Client, RetryAfterError
+from raftlog import Client, PostponeError, RetryAfterError
 from raftlog._consumers import ConsumerSettings, declaration
 from raftlog._logger import LINES_PER_PERIOD, PERIOD, LimitedLog
 from raftlog._pace import ANSWER_BYTES_AT_FIRST, ANSWER_BYTES_MAX, Pace, Transfer
@@ -91,3 +92,11 @@ class WorkerTests(unittest.TestCase):
                 with mock.patch("raftlog._logger.monotonic", return_value=now):
                     log.warn("lost %s", "a")
         self.assertEqual(logged.output[LINES_PER_PERIOD:], ["WARNING:shop:lost a (3 such lines were omitted)"])
+
+    def test_bad_delays_and_limits_are_rejected_with_the_accepted_forms(self) -> None:
+        for delay in ["30", float("nan")]:
+            self.assertRaisesRegex(ValueError, "seconds or a timedelta", PostponeError, delay)
+        limits: list[Any] = ["2", 1.5, -1, 2**32]
+        for leases in limits:
+            with self.assertRaisesRegex(ValueError, "whole number"):
+                declaration("a", ConsumerSettings(max_leases=leases))

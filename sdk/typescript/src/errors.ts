@@ -71,5 +71,7 @@ export class PostponeError extends Error {
     message = "",
   ) {
     super(message);
+    // Such as Number() of a date in Retry-After. Without a delay and a limit on attempts, the handler would run in a loop.
+    if (typeof delay !== "number" || Number.isNaN(delay)) throw new RangeError("the delay of a postponement is a number of milliseconds");
   }
 }

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { Cluster } from "../src/cluster.js";
 import { WorkerAttempts } from "../src/consumer.js";
 import { responseFailure } from "../src/failure.js";
-import { Client } from "../src/index.js";
+import { Client, PostponeError } from "../src/index.js";
 import { Pace, Transfer } from "../src/pace.js";
 import { Warnings } from "../src/warnings.js";
 
@@ -86,4 +86,8 @@ await test("warnings of one kind are bounded", () => {
   const warnings = new Warnings({ warn: (line) => lines.push(line) });
   for (let count = 0; count < 100; count++) warnings.warn("lost");
   assert.equal(lines.length, 10);
+});
+
+await test("a postponement needs a number", () => {
+  for (const delay of [NaN, "30", undefined] as never[]) assert.throws(() => new PostponeError(delay), RangeError);
 });

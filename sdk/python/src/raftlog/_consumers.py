@@ -102,8 +102,8 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         raise ValueError('the order of a consumer is "subject" or "log"')
     if not isinstance(settings.max_rate, str | None):
         raise TypeError('max_rate is a text such as "100/s", "30/m" or "1000/h"')
-    if (settings.max_leases or 0) < 0:
-        raise ValueError("max_leases is a number of leases, or 0 for no limit")
+    if not isinstance(settings.max_leases, int | None) or not 0 <= (settings.max_leases or 0) < 2**32:
+        raise ValueError("max_leases is a whole number of leases, or 0 for no limit")
     selection = pb.ConsumerFilter(subjects=_texts(settings.subjects), prefixes=_texts(settings.prefixes))
     is_given = settings.subjects is not None or settings.prefixes is not None
     if is_given and not selection.subjects and not selection.prefixes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -96,6 +97,9 @@ class PostponeError(PicklableError):
 
     def __init__(self, delay: Duration, message: str = "") -> None:
         super().__init__(message)
+        seconds = to_seconds(delay)
+        if not isinstance(seconds, int | float) or math.isnan(seconds):
+            raise ValueError("the delay of a postponement is a number of seconds or a timedelta")
         self.delay_milliseconds = _milliseconds_up_to(DELAY_MAX, delay)
         self.postpone_milliseconds = _milliseconds_up_to(POSTPONEMENT_MAX, delay)
 
