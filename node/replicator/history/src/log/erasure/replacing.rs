@@ -70,7 +70,7 @@ impl ReplicatorLog {
         }
     }
 
-    /// Takes the result of [`ReplicatorLogEffect::Search`].
+    /// Takes the result of `ReplicatorLogEffect::Search`.
     pub fn searched(&mut self, mut chunks: BTreeSet<ChunkRange>) {
         let through = self.erasures.replacing().through;
         // The index of subjects has forgotten the expired operations that these chunks still have.
