@@ -56,15 +56,15 @@ pub(super) struct ExpiryOutlook {
 /// The operations that the query in progress is about.
 #[derive(Debug)]
 enum ExaminationStage {
-    /// Those that all consumers have finished.
+    /// The operations that all consumers have finished.
     Finished,
     /// The first that a consumer may still need.
     Held,
-    /// Those that have reached the second age.
+    /// The operations that have reached the second age.
     Overdue,
-    /// Those of the overdue ones that these consumers have not finished. Each has a number of queues that the query leaves out.
+    /// The overdue operations that these consumers have not finished. Each has a number of queues that the query leaves out.
     Unfinished(KeptOperationSpan, Vec<(Arc<str>, u64)>),
-    /// Those that expire at the next move.
+    /// The operations that expire at the next move.
     Upcoming,
 }
 

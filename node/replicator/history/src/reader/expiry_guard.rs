@@ -20,7 +20,7 @@ pub enum ExpiredReadPolicy {
     SkipAll,
     /// Like [`Self::SkipAll`], but the read returns holes in their place. It has no filter.
     ReturnHoles,
-    /// Those that have expired when the read begins.
+    /// The operations that have expired when the read begins.
     SkipInitial,
     /// Like [`Self::SkipInitial`], but only up to this index.
     SkipThrough(OperationIndex),
