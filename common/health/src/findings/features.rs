@@ -19,6 +19,7 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let findings = [
         old_replicators(health),
         old_archiver(health),
+        rejected_archiver(health),
         waiting_flags(health),
         retention(health),
         clocks(health),
@@ -106,6 +107,20 @@ fn old_archiver(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
             "Nothing expires, and consumers can use neither limits, postponing nor the pool of open queues"
                 .to_owned(),
         next: "run `raftctl archive --to URL` of this version instead of the old archiver".to_owned(),
+    })
+}
+
+fn rejected_archiver(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let name = &health.leader_status()?.rejected_archiver;
+    (!name.is_empty()).then(|| HealthFinding {
+        problem: HealthFindingKind::ArchiverRejected,
+        impact: HealthFindingImpact::Notice,
+        nodes: Vec::new(),
+        cause: format!(
+            "An archiver of version 0.4.0 or earlier ({name}) is rejected, because the cluster has used a feature of level {GATED_LEVEL}"
+        ),
+        consequence: "Its backups have stopped, and its archive will lack the operations that expire or are dropped meanwhile".to_owned(),
+        next: "run `raftctl archive --to URL` of this version with the same URL, which continues the archive".to_owned(),
     })
 }
 

@@ -57,6 +57,7 @@ pub enum HealthFindingKind {
     Skipped,
     OldReplicator,
     OldArchiver,
+    ArchiverRejected,
     FlagWaits,
     RetentionDiffers,
     ChunkDamaged,

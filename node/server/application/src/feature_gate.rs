@@ -104,6 +104,11 @@ impl ArchiverCall {
     pub fn age(&self, now: MonotonicTime) -> Duration {
         self.age_when_noted.saturating_add(now - self.noted_at)
     }
+
+    /// Whether the call shows that an old archiver is still in use.
+    pub fn shows_old_archiver(&self, now: MonotonicTime) -> bool {
+        self.version == ArchiverVersion::Old && self.age(now) < OLD_ARCHIVER_HOLD
+    }
 }
 
 /// The call of an archiver, as the log stores it.

@@ -128,7 +128,14 @@ pub(crate) fn status_to_wire(
         expiry: status.expiry.as_deref().cloned(),
         history: history_to_wire(status),
         feature_gate: gate_to_wire(status, core, config),
+        rejected_archiver: rejected_archiver(status).unwrap_or_default(),
     }
+}
+
+fn rejected_archiver(status: &NodeCoreStatus) -> Option<String> {
+    let call = status.archiver_call.as_ref()?;
+    let is_rejected = status.rejects_old_archivers && call.shows_old_archiver(clock::now());
+    is_rejected.then(|| call.name.to_string())
 }
 
 /// `None` while the features of level 6 may be used.

@@ -46,6 +46,10 @@ fn degraded_text(problem: HealthFindingKind) -> Option<DegradedConditionText> {
             reason: "OldArchiver",
             message: "an archiver of version 0.4.0 or earlier has called within 48 hours, so the features of level 6 wait: upgrade it",
         },
+        HealthFindingKind::ArchiverRejected => DegradedConditionText {
+            reason: "ArchiverRejected",
+            message: "an archiver of version 0.4.0 or earlier is rejected, so its backups have stopped: upgrade it",
+        },
         HealthFindingKind::ExpiryBlocked => DegradedConditionText {
             reason: "ExpiryBlocked",
             message: "a rule of spec.expire cannot act, so the volumes fill: see condition ExpiryPending",

@@ -62,8 +62,9 @@ impl ArchiverRegistry {
             handle: handle.clone(),
             call: archivers::new_call(clock::now(), level, &name),
         };
-        watch.check()?;
+        // The leader also has to learn of a rejected call, for its status.
         self.latest_call.send_replace(Some(watch.call.clone()));
+        watch.check()?;
         Ok(watch)
     }
 }

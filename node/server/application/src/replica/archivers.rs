@@ -37,10 +37,9 @@ impl RaftReplica {
         }
     }
 
-    /// The latest call in memory, for as long as calls matter.
+    /// The latest call in memory, even if it was rejected.
     pub fn archiver_call(&self) -> Option<&ArchiverCall> {
-        let matters = self.state().feature_gate != FeatureGateState::Used;
-        self.archivers.latest.as_ref().filter(|_| matters)
+        self.archivers.latest.as_ref()
     }
 
     /// Whether this leader may use the features of level 6 now.
@@ -105,7 +104,8 @@ impl RaftReplica {
 
     /// The call in memory, unless the stored call is later. A stored time in the future comes from a wrong clock, and is not later.
     fn unstored_archiver_call(&self, now: MonotonicTime) -> Option<StoredArchiverCall> {
-        let call = self.archiver_call()?;
+        let decides_gate = self.state().feature_gate != FeatureGateState::Used;
+        let call = self.archiver_call().filter(|_| decides_gate)?;
         let wall_clock = self.own_wall_clock(now)?;
         let time = UnixMicros(0) + wall_clock.since_1970().saturating_sub(call.age(now));
         let stored = self.stored_archiver_call();

@@ -150,4 +150,7 @@ fn the_first_use_counts_once_it_is_committed_and_keeps_the_gate_open() {
     assert!(!cluster.archiver_calls(second, Old, Duration::ZERO));
     assert!(cluster.members[&first].log().state().rejects_old_archivers());
     assert_eq!(cluster.gate_blocker(second), None);
+    let rejected = cluster.members[&second].archiver_call().unwrap();
+    assert!(rejected.shows_old_archiver(cluster.now));
+    assert!(!rejected.shows_old_archiver(cluster.now + Duration::from_hours(48)));
 }

@@ -12,7 +12,7 @@ use tonic::{Code, Request, Status};
 use super::ClusterService;
 
 impl ClusterService {
-    /// Notes the call, or rejects it if the archiver is too old for the features that the cluster has used.
+    /// Notes the call, and rejects it if the archiver is too old for the features that the cluster has used.
     pub(super) async fn admit_archiver(
         &self,
         request: &Request<v1::ExportConsumersRequest>,
@@ -22,14 +22,15 @@ impl ClusterService {
         let place = address.map(|it| format!(" at {}", it.ip())).unwrap_or_default();
         let name = format!("{identity}{place}, which calls node {}", self.config.node);
         let call = archivers::new_call(clock::now(), request.get_ref().feature_level_max, &name);
-        if call.version == ArchiverVersion::Old && self.core.status().await.rejects_old_archivers {
+        let version = call.version;
+        self.core.input(NodeInput::ArchiverCalled(call)).await;
+        if version == ArchiverVersion::Old && self.core.status().await.rejects_old_archivers {
             return Err(error::status(
                 Code::FailedPrecondition,
                 reason::FEATURE_UNAVAILABLE,
                 OLD_ARCHIVER_REJECTION,
             ));
         }
-        self.core.input(NodeInput::ArchiverCalled(call)).await;
         Ok(())
     }
 }

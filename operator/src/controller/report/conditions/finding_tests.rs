@@ -115,6 +115,7 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
             follower.clock_offset_micros = Some(HOUR_MICROS);
         };
         OldArchiver => "Degraded=false OldArchiver", |it| it.node(1).feature_gate.get_or_insert_default().old_archiver = "it called".into();
+        ArchiverRejected => "Degraded=false ArchiverRejected", |it| it.node(1).rejected_archiver = "a client".into();
         FlagWaits => "Degraded=false FlagWaits", |it| {
             it.node(1).feature_level = 5;
             it.node(1).feature_gate.get_or_insert_default().waiting_flags.push("--open-queues-max".into());

@@ -210,6 +210,15 @@ fn old_archiver(status: &NodeStatus) -> &str {
     status.feature_gate.as_ref().map_or("", |gate| &gate.old_archiver)
 }
 
+async fn wait_for_findings_about_backups(cluster: &TestCluster, expected: usize) {
+    eventually("the findings about a rejected archiver", async || {
+        let text = cluster.raftctl(&["explain"]).await.text();
+        let found = text.matches("Its backups have stopped").count();
+        (found == expected).then_some(()).ok_or(text)
+    })
+    .await;
+}
+
 #[test_support::test(ObjectStore)]
 async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then_stops() {
     let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
@@ -304,10 +313,12 @@ async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then
     let failure = wait_for(&mut old, 0, "the positions of consumers").await;
     assert!(failure.contains("archiver of version 0.5.0"), "{failure}");
     old.wait().await;
+    wait_for_findings_about_backups(&cluster, 1).await;
     let read = async || subjects(&s3.archive(&cluster, &["read", URL, "--output=json"]).await);
     assert_eq!(read().await, "orders/1 orders/2");
     s3.archive(&cluster, &["--to", URL, "--once"])
         .await
         .expect(0, &[]);
     assert_eq!(read().await, "orders/1 orders/2 orders/3");
+    wait_for_findings_about_backups(&cluster, 0).await;
 }
