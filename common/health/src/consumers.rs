@@ -161,7 +161,7 @@ impl ObservedConsumer {
     /// The time until a moment, such as `5 minutes`. It is `None` for the time 0, which stands for no time.
     pub fn time_until(&self, time_micros: u64) -> Option<String> {
         let left = time_micros.saturating_sub(self.time_micros);
-        (time_micros > 0).then(|| words::time(left / words::MICROS_PER_MILLI))
+        (time_micros > 0).then(|| words::nearest_time(left / words::MICROS_PER_MILLI))
     }
 
     /// The status of the consumer in one line, without any text of users.

@@ -44,15 +44,25 @@ pub fn uncapitalize(text: &str) -> String {
         .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
-/// A time in its largest unit of which it has at least two.
+/// A time in its largest unit of which it has at least two, rounded down.
 pub fn time(milliseconds: u64) -> String {
-    let seconds = milliseconds / MILLIS_PER_SECOND;
-    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
-    let (length, unit) = units
+    let (length, unit) = time_unit(milliseconds);
+    count(milliseconds / length, unit)
+}
+
+/// Like [`time`], but rounded to the nearest number. A wait of four hours that has just begun is still `4 hours`.
+pub(crate) fn nearest_time(milliseconds: u64) -> String {
+    let (length, _) = time_unit(milliseconds);
+    time(milliseconds.saturating_add(length / 2))
+}
+
+/// The milliseconds and the name of the unit for a time.
+fn time_unit(milliseconds: u64) -> (u64, &'static str) {
+    [(86_400, "day"), (3_600, "hour"), (60, "minute")]
         .into_iter()
-        .find(|(length, _)| seconds >= 2 * length)
-        .unwrap_or((1, "second"));
-    count(seconds / length, unit)
+        .map(|(seconds, unit)| (seconds * MILLIS_PER_SECOND, unit))
+        .find(|(length, _)| milliseconds >= 2 * length)
+        .unwrap_or((MILLIS_PER_SECOND, "second"))
 }
 
 /// A Unix time in microseconds as RFC 3339. It is `None` for 0, and after the year 9999, which that format cannot show.

@@ -62,11 +62,19 @@ pub(crate) fn longest_lease(observed: &ObservedConsumer) -> Option<String> {
     longest_leased(observed).map(|queue| lease(observed, queue))
 }
 
-/// The oldest postponed queue, such as `postponed at operation 7 of users/1; the next attempt is at TIME, in 3 minutes`.
-pub(crate) fn postponed(observed: &ObservedConsumer) -> Option<String> {
-    let queue = observed.consumer.causes.as_ref()?.oldest_postponed.as_ref()?;
-    let next = next_attempt(observed, queue.next_attempt_time_micros)?;
-    Some(format!("postponed at {}{next}", operation(queue)))
+/// The oldest postponed and the oldest delayed queue, such as `postponed at operation 7 of users/1; the next attempt is at TIME, in 3 minutes`.
+pub(crate) fn requested_waits(observed: &ObservedConsumer) -> Vec<String> {
+    let Some(causes) = &observed.consumer.causes else {
+        return Vec::new();
+    };
+    let describe = |state: &str, queue: Option<&Queue>| {
+        let queue = queue?;
+        let next = next_attempt(observed, queue.next_attempt_time_micros)?;
+        Some(format!("{state} at {}{next}", operation(queue)))
+    };
+    let postponed = describe("postponed", causes.oldest_postponed.as_ref());
+    let delayed = describe("delayed", causes.oldest_delayed.as_ref());
+    postponed.into_iter().chain(delayed).collect()
 }
 
 /// The end of a sentence about a waiting queue.
@@ -131,6 +139,31 @@ mod tests {
     use raftlog_proto::v1::{Consumer, ConsumerCauses, ConsumerSettings};
 
     use super::*;
+
+    #[test]
+    fn postponements_and_delayed_nacks_show_their_next_attempts() {
+        let waiting = |index, minutes: u64| Queue {
+            index,
+            next_attempt_time_micros: minutes * 60_000_000,
+            ..Queue::default()
+        };
+        let mut observed = crate::diagnosis::consumers::observed(Consumer {
+            causes: Some(ConsumerCauses {
+                oldest_postponed: Some(waiting(7, 240)),
+                oldest_delayed: Some(waiting(8, 10)),
+                ..ConsumerCauses::default()
+            }),
+            ..Consumer::default()
+        });
+        observed.time_micros = 1_000_000;
+        assert_eq!(
+            requested_waits(&observed),
+            [
+                "postponed at operation 7; the next attempt is at 1970-01-01T04:00:00.000000Z, in 4 hours",
+                "delayed at operation 8; the next attempt is at 1970-01-01T00:10:00.000000Z, in 10 minutes"
+            ]
+        );
+    }
 
     #[test]
     fn a_lease_is_a_cause_only_once_it_has_outlasted_its_timeout() {

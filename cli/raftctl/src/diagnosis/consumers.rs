@@ -112,7 +112,7 @@ pub(crate) async fn with_parked(client: Client, consumer: Consumer) -> ObservedC
     observed
 }
 
-/// A line for each consumer, followed by indented lines for its parked and postponed queues.
+/// A line for each consumer, followed by indented lines for its parked, postponed and delayed queues.
 pub(crate) fn lines(consumers: &ObservedConsumerList) -> Vec<String> {
     let mut lines = Vec::new();
     for observed in consumers.checked().unwrap_or_default() {
@@ -122,7 +122,11 @@ pub(crate) fn lines(consumers: &ObservedConsumerList) -> Vec<String> {
             observed.summary()
         ));
         lines.extend(parked_lines(observed).iter().map(|line| format!("  {line}")));
-        lines.extend(consumer_causes::postponed(observed).map(|line| format!("  {line}")));
+        lines.extend(
+            consumer_causes::requested_waits(observed)
+                .iter()
+                .map(|line| format!("  {line}")),
+        );
     }
     lines
 }

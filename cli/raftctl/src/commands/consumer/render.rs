@@ -58,15 +58,12 @@ pub(super) fn notes(observed: &ObservedConsumer) -> Vec<String> {
     let limit = observed
         .reached_limit()
         .map(|limit| format!("limited by {limit}"));
-    let own = [
-        paused,
-        delay,
-        limit,
-        consumer_causes::postponed(observed),
-        observed.scheduled(),
-        unparked,
-    ];
-    let lines = own.into_iter().flatten().chain(consumer_causes::lines(observed));
+    let own = [paused, delay, limit, observed.scheduled(), unparked];
+    let lines = own
+        .into_iter()
+        .flatten()
+        .chain(consumer_causes::requested_waits(observed))
+        .chain(consumer_causes::lines(observed));
     lines.map(|line| format!("Consumer {name}: {line}")).collect()
 }
 
@@ -209,7 +206,7 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     let details = [
         consumers::parked_lines(observed),
         consumer_causes::blockers(observed),
-        consumer_causes::postponed(observed).into_iter().collect(),
+        consumer_causes::requested_waits(observed),
     ]
     .concat();
     let further = [

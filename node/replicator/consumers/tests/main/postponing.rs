@@ -104,6 +104,7 @@ fn a_delayed_nack_counts_an_attempt_and_is_failing_only_with_an_error() {
         fixture.wait(SECOND);
         fixture.fail_over();
         assert_eq!(fixture.status().failing, failing);
+        assert_eq!(fixture.causes().oldest_delayed.is_some(), error.is_empty());
         fixture.wait(60 * SECOND);
         let lease = fixture.lease(1, "a:1#2");
         fixture.end(&lease, Nack);

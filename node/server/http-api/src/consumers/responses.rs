@@ -153,6 +153,9 @@ impl<'a> ConsumerJson<'a> {
             oldest_postponed: causes
                 .and_then(|it| it.oldest_postponed.as_ref())
                 .map(ConsumerQueueJson::of),
+            oldest_delayed: causes
+                .and_then(|it| it.oldest_delayed.as_ref())
+                .map(ConsumerQueueJson::of),
             waiting_pulls: status.waiting_pulls,
             last_pull_time: TimestampJson(status.last_pull_time_micros),
             stalled,

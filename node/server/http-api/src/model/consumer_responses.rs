@@ -68,6 +68,9 @@ pub struct ConsumerJson<'a> {
     /// The postponed queue with the lowest index.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) oldest_postponed: Option<ConsumerQueueJson<'a>>,
+    /// The queue with the lowest index that waits after a nack with a delay and without an error.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) oldest_delayed: Option<ConsumerQueueJson<'a>>,
     pub(crate) waiting_pulls: u32,
     /// null if nobody has pulled from this leader.
     #[cfg_attr(test, schemars(schema_with = "TimestampJson::json_schema"))]

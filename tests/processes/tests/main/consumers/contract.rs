@@ -85,6 +85,7 @@ async fn declarations(http: &TestHttpClient) -> ConsumerHttpClient {
         "parked": 0, "waiting_pulls": 0, "last_pull_time": null, "stalled": null, "pending_unparked": 0, "failing": 0,
         "oldest_failing": null, "longest_leased": null, "unserved_queues": 0, "unserved": null, "scheduled": 0, "next_due_time": null,
         "requested_delay": null, "paused": false, "pending_runnable": 0, "limited_by": null, "postponed": 0, "oldest_postponed": null,
+        "oldest_delayed": null,
         "pooled_queues": 0, "pool_used": 0, "pool_size": 250_000,
     });
     expected

@@ -159,12 +159,17 @@ impl<'a> ConsumerStatusView<'a> {
             .cohorts()
             .filter(|it| it.oldest.is_postponed());
         let oldest_postponed = postponed.min_by_key(|it| it.oldest.next);
+        let delayed = self.backlog.queues.cohorts().filter(|it| {
+            it.oldest.wait_cause == QueueWaitCause::DelayedNack && state_of(&it.oldest) == QueueState::Waiting
+        });
+        let oldest_delayed = delayed.min_by_key(|it| it.oldest.next);
         v1::ConsumerCauses {
             oldest_failing: oldest_failing.map(|it| self.describe_queue(it.subject, &it.oldest, context)),
             longest_leased: longest_leased
                 .map(|(subject, queue)| self.describe_queue(subject, queue, context)),
             unserved: self.backlog.unserved_entries(self.settings),
             oldest_postponed: oldest_postponed.map(|it| self.describe_queue(it.subject, &it.oldest, context)),
+            oldest_delayed: oldest_delayed.map(|it| self.describe_queue(it.subject, &it.oldest, context)),
         }
     }
 
