@@ -133,18 +133,23 @@ async fn browser_shows_the_queues_of_a_consumer_and_acts_on_those_that_were_show
 
     expect_pages_and_filters(&mut browser).await;
     expect_actions(&mut browser, &cluster, &billing).await;
-    for method in [
-        "DropOperations",
-        "RetryQueues",
-        "Redeliver",
-        "PauseConsumer",
-        "ResumeConsumer",
+    for (method, target) in [
+        ("DropOperations", ", indexes 2 3"),
+        (
+            "RetryQueues",
+            r#", 2 queues of subjects "orders/15" "orders/150""#,
+        ),
+        ("Redeliver", r#", subject "orders/2" from index 2"#),
+        ("PauseConsumer", ""),
+        ("ResumeConsumer", ""),
     ] {
         let audited = format!("Audit: {method} of billing");
         cluster
             .node(1)
             .process()
-            .wait_for_line_after(0, &audited, |line| line.contains(&audited))
+            .wait_for_line_after(0, &audited, |line| {
+                line.contains(&audited) && line.contains(target)
+            })
             .await;
     }
     browser.show_on(PHONE).await;

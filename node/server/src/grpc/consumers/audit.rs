@@ -7,6 +7,9 @@ use super::identity;
 use super::methods::EncodedConsumerResponse;
 use crate::grpc::origin::RequestCallerInfo;
 
+/// The line of a retry names subjects up to this length in all, and counts the others.
+const SUBJECTS_BYTES_MAX: usize = 8 << 10;
+
 /// The parts of a request that appear in its audit line.
 pub(super) struct ConsumerAuditRecord {
     consumer: String,
@@ -22,6 +25,8 @@ impl ConsumerAuditRecord {
                 "subject {:?} from index {}",
                 request.subject, request.from_index
             )),
+            Request::Retry(request) if request.all => Some("all subjects".to_owned()),
+            Request::Retry(request) => Some(format_subjects(&request.subjects)),
             _ => None,
         };
         let force = match request {
@@ -40,6 +45,11 @@ impl ConsumerAuditRecord {
     pub(super) fn audit(self, answer: &EncodedConsumerResponse, origin: &RequestCallerInfo) {
         let target = match answer.decode().ok().filter(is_audited) {
             Some(Response::Drop(response)) => format_indexes(&response.indexes),
+            Some(Response::Retry(response)) => {
+                let noun = if response.queues == 1 { "queue" } else { "queues" };
+                self.target
+                    .map(|subjects| format!("{} {noun} of {subjects}", response.queues))
+            }
             Some(_) => self.target,
             None => return,
         };
@@ -77,5 +87,35 @@ fn format_indexes(indexes: &[u64]) -> Option<String> {
         [] => None,
         [only] => Some(format!("index {only}")),
         several => Some(format!("indexes {}", several.join(" "))),
+    }
+}
+
+/// Quotes and escapes the subjects of a request.
+fn format_subjects(subjects: &[String]) -> String {
+    let noun = if subjects.len() == 1 {
+        "subject"
+    } else {
+        "subjects"
+    };
+    let mut text = noun.to_owned();
+    for (named, subject) in subjects.iter().enumerate() {
+        let quoted = format!(" {subject:?}");
+        if text.len() + quoted.len() > SUBJECTS_BYTES_MAX {
+            return format!("{text} and {} more", subjects.len() - named);
+        }
+        text.push_str(&quoted);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subjects_of_a_retry_are_escaped_and_bounded() {
+        assert_eq!(format_subjects(&["a\n".to_owned()]), r#"subject "a\n""#);
+        let many = format_subjects(&vec!["a".repeat(97); 100]);
+        assert!(many.ends_with("a\" and 19 more"), "{many}");
     }
 }
