@@ -18,6 +18,8 @@ const (
 	consumersFeatureLevel = 4
 	// Only nodes that support steeringFeatureLevel can pause, resume and redeliver.
 	steeringFeatureLevel = 5
+	// A node that does not support limitsFeatureLevel ignores the limits of a declaration.
+	limitsFeatureLevel = 6
 	// noDelay is the value of [ConsumerSettings.Delay] that removes a delay.
 	noDelay = -1
 )
@@ -335,7 +337,25 @@ func (c *Client) repeatConsumers(ctx context.Context, action string, call func(l
 func (c *Client) invokeBriefly(ctx context.Context, l link, method string, request, response proto.Message) *failure {
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(c.deadline(ctx))/queryAttempts, queryAttemptMin))
 	defer cancel()
+	if f := c.checkLimits(ctx, l, request); f != nil {
+		return f
+	}
 	return c.invokeConsumers(ctx, l, method, request, response)
+}
+
+// checkLimits keeps a declaration with limits from a node that would create the consumer without them. A gateway may give no status, and
+// then only the response to the declaration tells.
+func (c *Client) checkLimits(ctx context.Context, l link, request proto.Message) *failure {
+	declaration, _ := request.(*raftlogv1.DeclareConsumerRequest)
+	if settings := declaration.GetSettings(); settings.GetMaxLeases() == 0 && !hasRate(settings) {
+		return nil
+	}
+	status := c.status(ctx, l.address)
+	if status == nil || status.GetFeatureLevelMax() >= limitsFeatureLevel {
+		return nil
+	}
+	message := fmt.Sprintf("node %d has a version without MaxLeases and MaxRate: upgrade all members", status.GetNode())
+	return &failure{class: refused, address: l.address, reason: ReasonFeatureUnavailable, message: message}
 }
 
 func (c *Client) invokeConsumers(ctx context.Context, l link, method string, request, response proto.Message) *failure {

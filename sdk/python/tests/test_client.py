@@ -18,6 +18,7 @@ from raftlog._channel import GRPC_VERSION
 from raftlog._cluster import Cluster, parse_addresses
 from raftlog._plain_channel import PAUSE_MIN, PlainChannel
 from raftlog._retry import Failure, Kind
+from raftlog.v1 import consumers_pb2 as consumers
 from raftlog.v1 import operation_log_pb2 as log
 from raftlog.v1 import operations_pb2 as messages
 
@@ -54,6 +55,10 @@ class Node:
         yield log.WatchResponse(operations=operations, resume_token="after-2").SerializeToString()
         await asyncio.Event().wait()
 
+    async def declare(self, request: bytes, context: object) -> bytes:
+        consumer = consumers.Consumer(settings=consumers.DeclareConsumerRequest.FromString(request).settings)
+        return consumers.DeclareConsumerResponse(consumer=consumer).SerializeToString()
+
     def sent(self) -> list[bytes]:
         return [submission.operations[0].data for request in self.requests for submission in request.submissions]
 
@@ -67,10 +72,12 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
             "Append": grpc.unary_unary_rpc_method_handler(node.append),
         }
         watch: dict[str, Any] = {"Watch": grpc.unary_stream_rpc_method_handler(node.watch)}
+        declare: dict[str, Any] = {"DeclareConsumer": grpc.unary_unary_rpc_method_handler(node.declare)}
         self.server = server = grpc.aio.server(
             handlers=[
                 grpc.method_handlers_generic_handler("raftlog.v1.Operations", operations),
                 grpc.method_handlers_generic_handler("raftlog.v1.OperationLog", watch),
+                grpc.method_handlers_generic_handler("raftlog.v1.Consumers", declare),
             ]
         )
         self.address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
@@ -78,6 +85,10 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         await server.start()
         self.addAsyncCleanup(server.stop, None)
         self.addAsyncCleanup(self.client.close)
+
+    async def test_limits_are_declared_through_a_gateway_that_gives_no_status(self) -> None:
+        consumer = await self.client.declare_consumer("a", raftlog.ConsumerSettings(max_leases=2))
+        self.assertEqual(consumer.settings.max_leases, 2)
 
     async def test_concurrent_appends_share_requests(self) -> None:
         answers = await asyncio.gather(*(self.client.append(str(number)) for number in range(3_000)))

@@ -18,9 +18,11 @@ from ._query import ATTEMPT_MIN, ATTEMPTS
 from ._retry import PROMPT_RETRIES_MAX, TIMED_OUT, Attempts, Failure, Kind
 from ._types import Duration, to_micros, to_seconds
 from .v1 import consumers_pb2 as pb
+from .v1.operations_pb2 import GetStatusRequest, GetStatusResponse
 
 Start = Literal["first", "new"] | int | datetime
 ORDERS = {None: pb.CONSUMER_ORDER_UNSPECIFIED, "subject": pb.CONSUMER_ORDER_SUBJECT, "log": pb.CONSUMER_ORDER_LOG}
+LIMITS_FEATURE_LEVEL = 6
 # The words that follow "cannot" in an error.
 ACTIONS = {
     "DeclareConsumer": "declare the consumer",
@@ -158,7 +160,13 @@ async def call(cluster: Cluster, request: Message, response: type[Response], tim
     async def attempt(connection: Connection, remaining: float) -> Response:
         nonlocal was_lost
         limit = min(remaining, max(remaining / ATTEMPTS, ATTEMPT_MIN))
+        # A failed request for the status must not close the connection.
+        release = cluster.connections.use(connection)
         try:
+            if isinstance(request, pb.DeclareConsumerRequest):
+                began = cluster.loop.time()
+                await _check_limits(cluster, connection, request.settings, limit)
+                limit -= cluster.loop.time() - began
             return await cluster.call(connection, method, request, response, limit, service="Consumers")
         except Failure as failure:
             if was_lost and method == "DeleteConsumer" and failure.reason == "NO_SUCH_CONSUMER":
@@ -166,6 +174,8 @@ async def call(cluster: Cluster, request: Message, response: type[Response], tim
                 return response()
             was_lost |= failure.may_have_appended
             raise
+        finally:
+            release()
 
     return await repeat(cluster, method, timeout, attempt)
 
@@ -204,6 +214,22 @@ async def declare(cluster: Cluster, request: pb.DeclareConsumerRequest, timeout:
         problem = f"the cluster has not taken {setting}: upgrade all members, or leave it out"
         raise Error(f"cannot declare the consumer: {problem}", "FEATURE_UNAVAILABLE")
     return consumer
+
+
+async def _check_limits(
+    cluster: Cluster, connection: Connection, settings: pb.ConsumerSettings, timeout: float
+) -> None:
+    """Keeps a declaration with limits from a node that would create the consumer without them."""
+    if not settings.max_leases and not _has_rate(settings):
+        return
+    try:
+        status = (await cluster.call(connection, "GetStatus", GetStatusRequest(), GetStatusResponse, timeout)).status
+    except Failure:
+        # A gateway may give no status, and then only the response to the declaration tells.
+        return
+    if status.feature_level_max < LIMITS_FEATURE_LEVEL:
+        message = f"node {status.node} has a version without max_leases and max_rate: upgrade all members"
+        raise Failure(Kind.REFUSED, connection.address, message, "FEATURE_UNAVAILABLE")
 
 
 def _dropped_setting(declared: pb.ConsumerSettings, taken: pb.ConsumerSettings) -> str | None:

@@ -29,16 +29,26 @@ pub(super) struct RequiredFeature {
     level: u32,
     /// The name of the feature in an error.
     name: &'static str,
+    /// An older node would carry out the call without the feature, so each attempt begins with a request for the node's version.
+    is_ignored_by_old_nodes: bool,
 }
 
 pub(super) const CONSUMERS: RequiredFeature = RequiredFeature {
     level: 4,
     name: "consumers",
+    is_ignored_by_old_nodes: false,
 };
 /// The calls that pause, resume and redeliver.
 const CONSUMER_CONTROL: RequiredFeature = RequiredFeature {
     level: 5,
     name: "this call",
+    is_ignored_by_old_nodes: false,
+};
+/// A declaration with a limit.
+const CONSUMER_LIMITS: RequiredFeature = RequiredFeature {
+    level: 6,
+    name: "max_leases and max_rate",
+    is_ignored_by_old_nodes: true,
 };
 
 /// A call of the service `Consumers` that has failed.
@@ -87,7 +97,9 @@ impl Client {
     ) -> Result<v1::DeclareConsumerResponse, ConsumerCallError> {
         let call = self.consumers_call("declare the consumer", RpcMutationTarget::Consumer);
         let declared = request.settings.clone().unwrap_or_default();
-        let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let has_limit = declared.max_leases() != 0 || has_rate(&declared);
+        let feature = if has_limit { CONSUMER_LIMITS } else { CONSUMERS };
+        let answer = self.attempt_consumers(feature, call, request, |mut service, request| async move {
             service.declare_consumer(request).await
         });
         let answer = answer.await?;
@@ -355,6 +367,12 @@ impl Client {
                     let service =
                         ConsumersClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
                     let attempt = async {
+                        if feature.is_ignored_by_old_nodes
+                            && let Ok(Some(rejection)) =
+                                tokio::time::timeout(limit, reject_old_node(&channel, feature)).await
+                        {
+                            return Err(rejection);
+                        }
                         match method(service, request).await {
                             Err(status) if self.is_outage_of_proxy(&status) => Err(as_outage(&status)),
                             Err(status) => Err(explain_old_node(&channel, feature, status).await),
@@ -428,19 +446,29 @@ fn as_outage(denial: &Status) -> Status {
 
 /// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has responded.
 async fn explain_old_node(channel: &GrpcConnection, feature: RequiredFeature, status: Status) -> Status {
-    if status.code() == Code::Unimplemented
-        && reason_of(&status).is_empty()
-        && let Ok(answer) = status_through(channel.clone()).await
-        && answer.feature_level_max < feature.level
-    {
-        let node = answer.node;
-        let message = format!(
-            "node {node} has a version without {}: upgrade all members",
-            feature.name
-        );
-        return error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message);
+    if status.code() == Code::Unimplemented && reason_of(&status).is_empty() {
+        return reject_old_node(channel, feature).await.unwrap_or(status);
     }
     status
+}
+
+/// `None` if the node supports the feature, or gives no status, as behind a gateway that passes only some calls.
+async fn reject_old_node(channel: &GrpcConnection, feature: RequiredFeature) -> Option<Status> {
+    let status = status_through(channel.clone()).await.ok()?;
+    (status.feature_level_max < feature.level).then(|| {
+        let message = format!(
+            "node {} has a version without {}: upgrade all members",
+            status.node, feature.name
+        );
+        error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+    })
+}
+
+fn has_rate(settings: &v1::ConsumerSettings) -> bool {
+    settings
+        .max_rate
+        .as_ref()
+        .is_some_and(|rate| !rate.starts_with("0/"))
 }
 
 /// Earlier versions ignore these settings without an error. The response has a longer delay while a shorter one waits for other workers.
@@ -456,8 +484,6 @@ fn dropped_setting(
     if declared.max_leases() != 0 && taken.is_none_or(|it| it.max_leases() == 0) {
         return Some("max_leases");
     }
-    let has_rate =
-        |it: &v1::ConsumerSettings| it.max_rate.as_ref().is_some_and(|rate| !rate.starts_with("0/"));
     if has_rate(declared) && !taken.is_some_and(has_rate) {
         return Some("max_rate");
     }

@@ -23,6 +23,8 @@ pub(super) async fn run_with_release(stage: &SdkConsumerWorkerFixture, consumer:
     for limit in [json!({"max_leases": 1}), json!({"max_rate": "1/s"})] {
         let rejected = stage.start_with(consumer, "limited", &limit).await.unwrap();
         assert_has(&rejected, &json!({"error": reason::FEATURE_UNAVAILABLE}));
+        let consumers = stage.client.list_consumers().await.unwrap();
+        assert!(consumers.iter().all(|it| it.name != consumer), "{consumers:?}");
     }
     let running = stage.start_with(consumer, "free", &json!({"max_leases": 0, "max_rate": "0/s"}));
     stage.finish(&stage.expect(first, 1).await, "yield").await;
