@@ -13,6 +13,8 @@ const (
 	delayMax = 400 * time.Millisecond
 	// attemptMin is the least time for which a retry begins. With less, it would only turn a known outcome into an unknown one.
 	attemptMin = 25 * time.Millisecond
+	// A rejected append is retried only if rejectedAttemptMin, or a shorter delay once more, is left for the response.
+	rejectedAttemptMin = 200 * time.Millisecond
 	// A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay of a call about consumers
 	// does not grow.
 	promptDelay      = 50 * time.Millisecond
@@ -81,19 +83,32 @@ func (a *attempts) retry(ctx context.Context, c *Client, f *failure) *Error {
 	if !retry {
 		return a.error(nil)
 	}
-	var due <-chan time.Time
-	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) >= delay+attemptMin {
-		due = time.After(delay)
-	}
-	select {
-	case <-due:
-	case <-ctx.Done():
-	case <-c.open.Done():
+	c.waitFor(ctx, time.After(delay))
+	// The timer may be late, so only the time that is left after it counts.
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < a.timeNeeded(delay) {
+		c.waitFor(ctx, nil)
 	}
 	if ended := c.ended(ctx); ended != nil {
 		return a.error(ended)
 	}
 	return nil
+}
+
+// timeNeeded is the least time that has to be left for an attempt after this delay.
+func (a *attempts) timeNeeded(delay time.Duration) time.Duration {
+	if !a.appends || a.maybeAppended {
+		return attemptMin
+	}
+	return max(attemptMin, min(delay, rejectedAttemptMin))
+}
+
+// waitFor returns when the timer is due, or the call has ended.
+func (c *Client) waitFor(ctx context.Context, due <-chan time.Time) {
+	select {
+	case <-due:
+	case <-ctx.Done():
+	case <-c.open.Done():
+	}
 }
 
 // error describes the end of the call. ended is the error of the context or ErrClosed, and nil if the last failure was final.

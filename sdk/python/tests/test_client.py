@@ -97,6 +97,21 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         for request in self.node.requests:
             self.assertLessEqual(request.submissions[-1].sequence - request.acknowledged_through, 1_024)
 
+    async def test_rejected_append_is_not_retried_at_the_last_moment(self) -> None:
+        for kind, error, attempts in [
+            (Kind.RETRY, raftlog.NotAppendedError, 1),
+            (Kind.REPEAT, raftlog.OutcomeUnknownError, 2),
+        ]:
+            sender = mock.Mock(attempt=mock.AsyncMock(return_value=Failure(kind, "node", "failed")))
+            sender.cluster.loop.time.return_value = 9.9
+            with (
+                mock.patch("raftlog._append.sleep"),
+                mock.patch("raftlog._retry.Attempts.delay_after", side_effect=[0.4, None]),
+                self.assertRaises(error),
+            ):
+                await _append.append(sender, mock.Mock(deadline=10))
+            self.assertEqual(sender.attempt.await_count, attempts)
+
     async def test_operation_is_not_sent_after_its_caller_gave_up(self) -> None:
         self.node.may_open.clear()
         cancelled = asyncio.create_task(self.client.append("cancelled"))

@@ -185,7 +185,8 @@ export class Cluster {
     let attemptLimit = FIRST_ATTEMPT_LIMIT;
     while (now() + delay < lastStart) {
       if (delay > 0) await sleep(delay, signal);
-      if (signal?.aborted) break;
+      // A busy event loop makes the timer late.
+      if (signal?.aborted || now() >= lastStart) break;
       const address = attempts.nextAddress();
       const attempt = attempts.prepare(request);
       const limit = new Limit(signal).set(Math.min(attemptLimit + (attempt.wait ?? 0), deadline - now()));

@@ -51,6 +51,19 @@ for (const end of ["break", "its signal"]) {
   });
 }
 
+await test("a rejected append is not retried at the last moment after a late timer", async () => {
+  const timeout = 400;
+  let requests = 0;
+  const blockEventLoop = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, timeout);
+  const rejection = Response.json({ reason: "NO_LEADER", appended: "no" }, { status: 503 });
+  const fetch = (): Promise<Response> => {
+    if (++requests > 1) return Promise.reject(new Error("cut off"));
+    setTimeout(blockEventLoop);
+    return Promise.resolve(rejection);
+  };
+  await assert.rejects(new Client("127.0.0.1:1", { fetch, timeout }).append({ data: "a" }), { reason: "TIMED_OUT", appended: "no" });
+});
+
 await test("a redirect is not followed, and the next node is asked", async (t) => {
   const paths: unknown[] = [];
   const moved = createServer((request, response) => {

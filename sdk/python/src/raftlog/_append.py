@@ -31,6 +31,8 @@ TEXT_BYTES_MAX = 256
 HEADER_BYTES = 16
 # With fewer seconds left, a further attempt would likely only turn "not appended" into "unknown".
 ATTEMPT_MIN = 0.025
+# A rejected append is retried only if this time, or a shorter delay once more, is left for the response.
+REJECTED_ATTEMPT_MIN = 0.2
 
 REFUSALS: dict[str, type[NotAppendedError]] = {
     "CONDITION_FAILED": ConditionFailedError,
@@ -127,7 +129,8 @@ async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Ap
         if delay is None:
             raise _error(failure, failure.reason, may_have_appended, committed)
         await sleep(loop, min(delay, submission.deadline - loop.time()))
-        if loop.time() + ATTEMPT_MIN >= submission.deadline:
+        needed = ATTEMPT_MIN if may_have_appended else max(ATTEMPT_MIN, min(delay, REJECTED_ATTEMPT_MIN))
+        if loop.time() + needed >= submission.deadline:
             raise _error(telling, TIMED_OUT, may_have_appended, committed)
         outcome = await sender.attempt(submission)
         if isinstance(outcome, Appended):
