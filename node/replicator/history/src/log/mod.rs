@@ -312,6 +312,7 @@ impl ReplicatorLog {
     pub fn check_chunks(&mut self, now: UnixMicros) {
         self.chunks.tick(now, self.config.scrub_interval);
         self.tick_audit();
+        self.tick_expiry();
     }
 
     /// The state of writes: how much of the log is on disk.

@@ -6,7 +6,7 @@ use raftlog_history::{ErasureAuditStatus, HistoryForkPoint, TruncateAtForkOutcom
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::CopiedOperations;
-use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
+use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord, ExpiryRules};
 use raftlog_storage::{DataFileName, DiskErrorKind, DiskIoOp};
 use raftlog_time::UnixMicros;
 
@@ -127,6 +127,27 @@ fn a_chunk_is_written_once_when_the_cutoff_has_passed_its_last_job() {
     assert_eq!(count_holes(&mut fixture, &log), 37);
     assert_eq!(fetch(&mut fixture, 6).unwrap()[0].index, OperationIndex(19));
     assert_eq!(files(&fixture), [chunk(1, 40)]);
+}
+
+#[test]
+fn the_last_chunk_of_a_retired_prefix_loses_only_its_expired_jobs() {
+    let (mut fixture, mut log) = jobs_and_orders();
+    for (rule, cutoff, holes) in [
+        (Some("jobs/=1d"), 13, 9),
+        (None, 13, 12),
+        (Some("jobs/=2d"), 15, 12),
+        (Some("jobs/=2d"), 19, 18),
+    ] {
+        let mut record = ExpiryRecord::default().with_rules(&ExpiryRules::parse(rule.as_slice()).unwrap());
+        record.cutoffs = jobs_through(cutoff);
+        append(&mut log, EXPIRE_SUBJECT, record.encode());
+        let stream = connect(&mut fixture, NODE_RETAINS);
+        fixture.feed(stream, &log[log.len() - 1..], log.len() as u64);
+        for _ in 0..5 {
+            tick(&mut fixture, 1);
+        }
+        assert_eq!(count_holes(&mut fixture, &log), holes, "{rule:?} at {cutoff}");
+    }
 }
 
 #[test]

@@ -14,6 +14,8 @@ pub(in crate::log) struct ChunkExpiryJob {
     pub(in crate::log) cutoffs: Arc<ExpiryCutoffs>,
     /// The prefixes whose pass has arrived at the chunk.
     pub(super) prefixes: Vec<String>,
+    /// Those of `prefixes` whose cutoff moves no further.
+    pub(super) retired: Vec<String>,
     pub(super) merged_bytes_max: usize,
 }
 
@@ -45,7 +47,7 @@ impl ChunkExpiryJob {
                 }
             }
         }
-        if !self.prefixes.iter().any(|prefix| report.has_passed(prefix)) {
+        if !self.prefixes.iter().any(|prefix| self.finishes(prefix, &report)) {
             return Ok((None, report));
         }
 
@@ -55,7 +57,7 @@ impl ChunkExpiryJob {
         let is_due = outcome
             .expired_bytes
             .keys()
-            .any(|prefix| report.has_passed(prefix));
+            .any(|prefix| self.finishes(prefix, &report));
         let rewritten = outcome.rewritten.filter(|_| is_due);
         let current = rewritten.as_ref().unwrap_or(chunk);
         let freed = chunk.len().saturating_sub(current.len()) as u64;
@@ -66,13 +68,18 @@ impl ChunkExpiryJob {
             .collect();
 
         let has_holes = rewritten.is_some() || !head.cutoffs.is_empty();
-        let is_finished = self.prefixes.iter().any(|prefix| report.has_passed(prefix));
+        let is_finished = self.prefixes.iter().any(|prefix| self.finishes(prefix, &report));
         let previous = previous.filter(|previous| {
             has_holes && is_finished && previous.len() + current.len() <= self.merged_bytes_max
         });
         // An error is damage in the previous chunk, which the scrub reports.
         let merged = previous.and_then(|previous| raftlog_chunk::merge(previous, current).ok()?);
         Ok((merged.or(rewritten), report))
+    }
+
+    /// Whether the chunk waits for no later cutoff of this prefix.
+    pub(super) fn finishes(&self, prefix: &str, report: &ChunkExpiryReport) -> bool {
+        report.has_passed(prefix) || self.retired.iter().any(|retired| retired == prefix)
     }
 }
 

@@ -10,6 +10,7 @@ pub(super) mod job;
 mod pass;
 mod progress;
 mod reserve;
+mod retirement;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,32 +18,34 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord};
 
 use super::ReplicatorLog;
 use pass::ExpiryPassState;
 pub use progress::ExpiryProgress;
 pub(super) use reserve::CHANGE_CHUNK_RESERVE;
 use reserve::ChunkSpaceReserve;
+use retirement::PrefixRetirementTracker;
 
 #[derive(Debug, Default)]
 pub(super) struct LogExpiryState {
     pub(super) progress: Arc<ExpiryProgress>,
     pub(super) uncommitted: UncommittedCutoffs,
     pass: ExpiryPassState,
+    retirement: PrefixRetirementTracker,
     pub(super) reserve: ChunkSpaceReserve,
 }
 
-/// The cutoffs of the `$expire` operations after the commit index.
+/// The records of the `$expire` operations after the commit index.
 #[derive(Debug, Default)]
-pub(super) struct UncommittedCutoffs(BTreeMap<OperationIndex, ExpiryCutoffs>);
+pub(super) struct UncommittedCutoffs(BTreeMap<OperationIndex, ExpiryRecord>);
 
 impl UncommittedCutoffs {
     /// Takes the next operation of the log.
     #[inline]
     pub(super) fn note(&mut self, operation: &LogOperation) {
         if let Some(record) = operation.expiry_record() {
-            self.0.insert(operation.index, record.cutoffs);
+            self.0.insert(operation.index, record);
         }
     }
 
@@ -50,7 +53,7 @@ impl UncommittedCutoffs {
         self.0.split_off(&from);
     }
 
-    fn commit_next(&mut self, commit: OperationIndex) -> Option<ExpiryCutoffs> {
+    fn commit_next(&mut self, commit: OperationIndex) -> Option<ExpiryRecord> {
         let next = self.0.first_entry().filter(|next| *next.key() <= commit)?;
         Some(next.remove())
     }
@@ -87,10 +90,15 @@ impl ReplicatorLog {
     pub(super) fn commit_cutoffs(&mut self) {
         let commit = self.commit.index;
         plant!(CutoffBeforeCommit, let commit = self.last().index);
-        while let Some(cutoffs) = self.expiry.uncommitted.commit_next(commit) {
-            self.raise_cutoffs(&cutoffs);
+        while let Some(record) = self.expiry.uncommitted.commit_next(commit) {
+            self.raise_cutoffs(&record.cutoffs);
+            self.expiry.retirement.committed(&record);
             self.expiry.reserve.request();
         }
+    }
+
+    pub(super) fn tick_expiry(&mut self) {
+        self.expiry.retirement.tick();
     }
 
     pub(super) fn adopt_cutoffs_of_chunks(&mut self) {

@@ -1,5 +1,6 @@
 //! The pass of expiry. For each prefix, it follows the cutoff through the chunks, and [rewrites](crate::log::rewriting) a chunk once the
-//! cutoff has passed its last operation of that prefix. The oldest chunk comes first, so that prefixes share a rewrite where they can.
+//! cutoff has passed its last operation of that prefix, or has lost its rule. The oldest chunk comes first, so that prefixes share a
+//! rewrite where they can.
 //!
 //! Sealing goes on meanwhile, and erasures and audits go first. A crash repeats the latest chunks, which then need no new file.
 
@@ -104,6 +105,7 @@ impl ReplicatorLog {
         } else {
             self.durable_cutoffs()
         };
+        let retirement = &self.expiry.retirement;
         let due = || {
             cutoffs.iter().filter_map(|(prefix, cutoff)| {
                 let passed = self
@@ -112,7 +114,8 @@ impl ReplicatorLog {
                     .removed_through(prefix)
                     .max(self.expiry.pass.beyond_damage.get(prefix))
                     .max(self.base.index);
-                let is_due = passed < cutoff && self.expiry.pass.awaited.get(prefix) <= cutoff;
+                let waits = cutoff < self.expiry.pass.awaited.get(prefix) && !retirement.is_retired(prefix);
+                let is_due = passed < cutoff && !waits;
                 is_due.then(|| (prefix, passed + 1))
             })
         };
@@ -123,9 +126,16 @@ impl ReplicatorLog {
             return None;
         }
         let arrived = due().filter(|(_, next)| *next <= chunk.last);
+        let prefixes: Vec<String> = arrived.map(|(prefix, _)| prefix.to_owned()).collect();
+        let retired = prefixes
+            .iter()
+            .filter(|prefix| retirement.is_retired(prefix))
+            .cloned()
+            .collect();
         let job = ChunkExpiryJob {
             cutoffs: Arc::clone(cutoffs),
-            prefixes: arrived.map(|(prefix, _)| prefix.to_owned()).collect(),
+            prefixes,
+            retired,
             merged_bytes_max: usize::try_from(self.wal.segment_bytes() / MERGED_CHUNKS_PER_SEGMENT)
                 .unwrap_or(usize::MAX),
         };
@@ -143,12 +153,18 @@ impl ReplicatorLog {
         let pass = &mut self.expiry.pass;
         pass.avoids_merge = false;
         for prefix in &job.prefixes {
-            if !report.has_passed(prefix) {
+            // If a retired prefix gets a rule again, its pass continues in this chunk.
+            let through = if report.has_passed(prefix) {
+                chunk.last
+            } else {
+                job.cutoffs.get(prefix)
+            };
+            if !job.finishes(prefix, report) {
                 pass.awaited.raise(prefix, report.remaining.get(prefix));
             } else if pass.beyond_damage.get(prefix) > OperationIndex(0) {
-                pass.beyond_damage.raise(prefix, chunk.last);
+                pass.beyond_damage.raise(prefix, through);
             } else {
-                progress.removed.raise(prefix, chunk.last);
+                progress.removed.raise(prefix, through);
             }
         }
         for (prefix, bytes) in &report.freed_bytes {
