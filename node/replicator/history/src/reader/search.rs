@@ -19,6 +19,10 @@ const SEARCHED_MAX: u64 = 512;
 pub(super) const COALESCE_DISTANCE: u64 = 80;
 /// Matches are only read together as far as that takes this many bytes of operations for each.
 pub(super) const BYTES_PER_MATCH: usize = 48 << 10;
+/// With this many matches below a cutoff, a plan tries whether only holes are between them. A failed attempt costs about one more read.
+const SPARSE_MATCHES_MIN: usize = 32;
+/// It goes on in that way as long as each read saves this many others.
+const SAVED_READS_MIN: usize = 2;
 /// To go backward, the log is read forward in pieces of this many operations.
 const PIECE_OPERATIONS: u64 = 1_024;
 
@@ -30,6 +34,8 @@ pub(super) struct FilteredReadPlan {
     indexes: Option<VecDeque<OperationIndex>>,
     /// Matches that are at most this far apart are read together. It shrinks if operations turn out to be large.
     coalesce_distance: u64,
+    /// The matches up to this one are read together at any distance, because holes are short.
+    sparse_through: Option<OperationIndex>,
 }
 
 /// Operations to read at once.
@@ -47,6 +53,23 @@ impl FilteredReadPlan {
             through,
             indexes: None,
             coalesce_distance: COALESCE_DISTANCE,
+            sparse_through: None,
+        }
+    }
+
+    /// Reads the result of a forward search, in a log that may have holes up to `highest_cutoff`.
+    fn of_search(found: IndexSearchResult, highest_cutoff: OperationIndex) -> Self {
+        let matches = found.indexes.as_deref().unwrap_or_default();
+        let among_holes = &matches[..matches.partition_point(|index| *index <= highest_cutoff)];
+        let sparse_through = among_holes
+            .last()
+            .copied()
+            .filter(|_| among_holes.len() >= SPARSE_MATCHES_MIN);
+        Self {
+            through: found.reached,
+            indexes: found.indexes.map(VecDeque::from),
+            coalesce_distance: COALESCE_DISTANCE,
+            sparse_through,
         }
     }
 
@@ -66,17 +89,35 @@ impl FilteredReadPlan {
             .count();
         Some(PlannedReadRange {
             first: *indexes.front()?,
-            last: *indexes.get(together)?,
+            last: self
+                .sparse_through
+                .unwrap_or_default()
+                .max(*indexes.get(together)?),
             bytes_max: BATCH_BYTES.min((together + 1) * BYTES_PER_MATCH),
         })
     }
 
     /// Learns the size of operations from those that were read.
     pub(super) fn fetched(&mut self, operations: &[LogOperation]) {
+        if self.sparse_through.is_some() && self.saved_reads(operations) < SAVED_READS_MIN {
+            self.sparse_through = None;
+        }
         let bytes: usize = operations.iter().map(LogOperation::weight).sum();
         if let Some(fitting) = (BYTES_PER_MATCH * operations.len()).checked_div(bytes) {
             self.coalesce_distance = self.coalesce_distance.min(fitting as u64).max(1);
         }
+    }
+
+    /// The number of matches among these operations that their distance alone would have given a further read.
+    fn saved_reads(&self, operations: &[LogOperation]) -> usize {
+        let (Some(indexes), Some(last)) = (&self.indexes, operations.last()) else {
+            return 0;
+        };
+        let pairs = indexes.iter().zip(indexes.iter().skip(1));
+        pairs
+            .take_while(|(_, other)| **other <= last.index)
+            .filter(|(one, other)| other.since(**one) > self.coalesce_distance)
+            .count()
     }
 }
 
@@ -89,11 +130,7 @@ impl OperationReader {
         count: u64,
     ) -> Result<FilteredReadPlan, LogReadError> {
         let found = self.search(filter, range, count).await?;
-        Ok(FilteredReadPlan {
-            through: found.reached,
-            indexes: found.indexes.map(VecDeque::from),
-            coalesce_distance: COALESCE_DISTANCE,
-        })
+        Ok(FilteredReadPlan::of_search(found, self.cutoffs().highest()))
     }
 
     /// The index of the first of the last `count` matches in `from..=to`, where `to` is committed; `to + 1` if a filter matches nothing.
@@ -181,16 +218,23 @@ impl OperationReader {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::Term;
+    use raftlog_replicate_log::OperationPosition;
+    use raftlog_time::UnixMicros;
 
     use super::*;
 
+    /// The plan for 100 matches at this distance.
+    fn plan_of(distance: u64, highest_cutoff: u64) -> FilteredReadPlan {
+        let found = IndexSearchResult {
+            reached: OperationIndex(100 * distance),
+            indexes: Some((1..=100).map(|n| OperationIndex(n * distance)).collect()),
+        };
+        FilteredReadPlan::of_search(found, OperationIndex(highest_cutoff))
+    }
+
     /// The bytes of operations and the number of reads for 100 matches at this distance, among operations of this size.
     fn cost(distance: u64, bytes: usize) -> (usize, usize) {
-        let mut plan = FilteredReadPlan {
-            through: OperationIndex(100 * distance),
-            indexes: Some((1..=100).map(|n| OperationIndex(n * distance)).collect()),
-            coalesce_distance: COALESCE_DISTANCE,
-        };
+        let mut plan = plan_of(distance, 0);
         let operation = LogOperation {
             index: OperationIndex(0),
             term: Term(1),
@@ -212,6 +256,31 @@ mod tests {
             reads += 1;
         }
         (total, reads)
+    }
+
+    #[test]
+    fn distant_matches_are_read_together_as_long_as_holes_are_between_them() {
+        let mut plan = plan_of(1_000, 90_500);
+        let mut next = OperationIndex(1);
+        for (first, last, reached) in [
+            (1_000, 90_000, 50_999),
+            (51_000, 90_000, 51_080),
+            (52_000, 52_000, 52_000),
+        ] {
+            let piece = plan.next_range(next).unwrap();
+            assert_eq!(
+                (piece.first.0, piece.last.0, piece.bytes_max),
+                (first, last, BYTES_PER_MATCH)
+            );
+            let end = OperationPosition {
+                index: OperationIndex(reached),
+                ..OperationPosition::default()
+            };
+            plan.fetched(&[LogOperation::hole(piece.first, end, UnixMicros(1))]);
+            next = end.index + 1;
+        }
+        let of_few = plan_of(1_000, 5_000).next_range(OperationIndex(1)).unwrap();
+        assert_eq!(of_few.last, of_few.first);
     }
 
     #[test]
