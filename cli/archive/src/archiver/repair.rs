@@ -2,11 +2,12 @@
 //!
 //! A **lost range** has the operations whose objects are missing. It is filled from the cluster. If the cluster has dropped them, or an
 //! object cannot be read, a new snapshot makes the end restorable again. No gap is written then, so that a copy can still be put back.
-//! Expired operations do become holes, because a restore could otherwise reach none of the kept operations before them.
+//! Expired operations do become holes, because a restore could otherwise reach none of the kept operations before them. A repair
+//! only creates objects, and never replaces one, even if that is corrupt.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ArchiveLogUploader, ArchiverEvent, ArchiverSession, ExponentialBackoff, RETRIES};
 use crate::{
@@ -27,6 +28,8 @@ const SNAPSHOT_DELAYS: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_mins(1), Duration::from_hours(1));
 /// The repair of a lost range is abandoned for now if the cluster sends nothing for this time.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
+/// A write with holes is repeated this often after a temporary error.
+const HOLE_WRITE_RETRIES: u32 = 6;
 
 /// The part of the archive that is checked.
 struct ArchiveRepairScope {
@@ -149,6 +152,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
             ))));
         }
         let ranges = scope.scan.lost_ranges();
+        let mut needs_retry = false;
         if !ranges.is_empty() {
             let problem = self.problem(&scope.scan);
             if let Some(error) = &problem {
@@ -159,7 +163,11 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                 match self.fill(range).await {
                     Ok(true) => {}
                     Err(error) if problem.is_some() && error.is_temporary() => return Err(error),
-                    Ok(false) | Err(_) => break,
+                    Err(error) => {
+                        needs_retry = error.is_temporary();
+                        break;
+                    }
+                    Ok(false) => break,
                 }
             }
             self.rescan(scope).await?;
@@ -175,7 +183,10 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                 Err(defect.error.clone())
             });
         }
-        scope.from = base(&scope.scan.contents);
+        // The cluster may drop or expire the operations of an older lost range before the scope is widened again.
+        if !needs_retry {
+            scope.from = base(&scope.scan.contents);
+        }
         Ok(ArchiveRepairOutcome::Restorable)
     }
 
@@ -281,9 +292,20 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         Ok(())
     }
 
+    /// A write that fails may still have created its object. No later check would report its holes, so such a write is repeated here.
     async fn write_all(&self, chain: &mut ArchiveSegmentBuilder) -> Result<(), ArchiveError> {
+        let mut delays = RETRIES;
+        let mut retries = 0;
         while let Some(segment) = chain.segment(self.seen_level.get())? {
-            self.append(chain, segment).await?;
+            let may_retry = chain.waiting_expired_operations() > 0 && retries < HOLE_WRITE_RETRIES;
+            match self.append(chain, segment).await {
+                Ok(_) => {}
+                Err(error) if may_retry && error.is_temporary() => {
+                    retries += 1;
+                    sleep(delays.fail()).await;
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }

@@ -297,6 +297,37 @@ async fn a_lost_object_is_replaced_although_it_ends_inside_a_hole() {
     assert_eq!(outline(&history(&restore).await), "o2o1jo-");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_repair_keeps_all_other_objects_and_reports_its_holes_although_a_response_is_lost() {
+    let (objects, store) = store();
+    let mut cluster = MockArchiveSource::event_store("");
+    for subjects in ["oj", "joj", "jo", "jj", "o"] {
+        cluster.append_letters(subjects);
+        archive(&cluster, &store).await;
+    }
+    cluster.expire_jobs(9);
+    archive(&cluster, &store).await;
+    let mut intact = objects.objects().clone();
+    intact.retain(|name, _| !name.ends_with("log/00000000000000000003"));
+    let (objects, store) = store_with(InMemoryObjectStore {
+        objects: Mutex::new(intact.clone()),
+        loses_responses: true,
+        ..InMemoryObjectStore::default()
+    });
+    cluster.is_live = true;
+    let mut events = faults::run(&cluster, &store, settings(false), || 1000).await;
+    events.retain(|event| matches!(event, ArchiverEvent::Expired { .. }));
+    let expected = ArchiverEvent::Expired {
+        operations: 2,
+        first: 3,
+        last: 5,
+    };
+    assert_eq!(events, [expected]);
+    for (name, object) in intact.iter().filter(|(name, _)| name.contains("log/")) {
+        assert_eq!(objects.objects().get(name), Some(object), "{name}");
+    }
+}
+
 #[tokio::test]
 async fn holes_may_hide_the_ends_of_more_submissions_than_fit_into_a_segment() {
     let (_, store) = store();

@@ -83,6 +83,19 @@ async fn hole_before_the_newest_snapshot_is_filled_and_keeps_the_order_of_times(
     assert_eq!(head_at(&store, 11).await.times.latest, 3 * HOUR);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_failed_repair_before_the_newest_snapshot_is_repeated_at_the_next_check() {
+    let (objects, _) = three_hours().await;
+    lose(&objects, &[11]);
+    let (_, store) = store_with(InMemoryObjectStore {
+        objects: Mutex::new(objects.objects().clone()),
+        full_until: Some(Instant::now() + Duration::from_secs(30)),
+        ..InMemoryObjectStore::default()
+    });
+    let events = run(&live(30), &store, settings(false), || 3 * HOUR + 1).await;
+    assert!(events.contains(&ArchiverEvent::Repaired(11, 20)), "{events:?}");
+}
+
 #[tokio::test]
 async fn snapshot_bridges_what_cannot_be_filled() {
     let name = names::log(CLUSTER, 21);
