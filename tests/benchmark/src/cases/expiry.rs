@@ -33,7 +33,7 @@ const OPERATIONS_PER_ORDER: u64 = 1_000;
 /// The steady state begins after this many ages, and lasts for this many more.
 const EARLY_AGES: u32 = 3;
 const STEADY_AGES: u32 = 7;
-const READS: usize = 5;
+const READS: usize = 11;
 const READ_OPERATIONS: u64 = 1_000;
 /// The size of the pieces that are compressed for the comparison, as in a chunk.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -122,6 +122,8 @@ impl Benchmark for ExpiryBenchArgs {
         if case == ExpiryBenchCase::Expiring {
             tokio::time::sleep(self.age).await;
             sample.extend(member.remains().await?);
+        } else {
+            wait_until_quiet(&mut member.cluster.servers).await?;
         }
         sample.push((
             "µs for each of the first orders",
@@ -157,18 +159,33 @@ impl ExpiryBenchMember {
     async fn load(&self, duration: Duration) -> Result<BenchSample> {
         let appended_before = self.appended.load(Ordering::Relaxed);
         let written_before = self.cluster.servers.written_bytes()?;
+        let cpu_before = self.cluster.servers.usage("")?.cpu;
+        self.cluster.servers.reset_peaks();
+        let mut halfway_peak = 0.0;
         let payload_bytes = on_one_thread(async {
             let client = self.cluster.client()?;
             let end = Instant::now() + duration;
-            let callers = (0..CALLERS)
-                .map(|_| tokio::spawn(append_until(end, client.clone(), Arc::clone(&self.appended))));
+            let callers: Vec<_> = (0..CALLERS)
+                .map(|_| tokio::spawn(append_until(end, client.clone(), Arc::clone(&self.appended))))
+                .collect();
+            // Two peaks of the same processes tell a leak from buffers that fill once.
+            tokio::time::sleep(duration / 2).await;
+            halfway_peak = self.cluster.servers.usage("")?.peak_mebibytes();
+            self.cluster.servers.reset_peaks();
             try_join_all(callers).await?.into_iter().sum::<Result<u64>>()
         })
         .await?;
         let appended = self.appended.load(Ordering::Relaxed) - appended_before;
         let written = self.cluster.servers.written_bytes()? - written_before;
+        let cpu = self.cluster.servers.usage("")?.cpu.saturating_sub(cpu_before);
         Ok(vec![
             (RATE, to_f64(appended) / duration.as_secs_f64()),
+            ("peak MiB until age 6.5", halfway_peak),
+            // The rate hides the cost of expiry if the load generator is the bottleneck.
+            (
+                "µs of the servers per operation",
+                cpu.as_secs_f64() * 1e6 / to_f64(appended),
+            ),
             (
                 "bytes written per byte appended",
                 to_f64(written) / to_f64(payload_bytes),
@@ -176,7 +193,7 @@ impl ExpiryBenchMember {
         ])
     }
 
-    /// The figures of [`AT_AGE_3`]. The peak of memory is that since the last restart.
+    /// The figures of [`AT_AGE_3`]. The peak of memory is that since the middle of the last load.
     async fn footprint(&mut self) -> Result<[f64; 5]> {
         let directory = self.cluster.servers.directory();
         let mebibytes = to_f64(files::bytes(directory, "") >> 20);
