@@ -11,6 +11,8 @@ mod slots;
 mod tail;
 mod throttle;
 
-pub use paced_body::{BackpressuredHttpBody, BackpressuredHttpBodyWriter, PIECE_BYTES};
+pub use paced_body::{
+    BackpressuredHttpBody, BackpressuredHttpBodyWriter, BudgetedWriteError, EVICT_AFTER, PIECE_BYTES,
+};
 pub use slots::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
 pub use tail::{EncodedLogTailBatch, LogTailCache, LogTailCachePool};

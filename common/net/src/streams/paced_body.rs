@@ -7,11 +7,13 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::Frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::slots::StreamSlot;
@@ -19,6 +21,18 @@ use crate::budget::MemoryBudgetReservation;
 
 /// The maximum size of a piece that [`BackpressuredHttpBodyWriter::write`] makes. It needs no share of a budget.
 pub const PIECE_BYTES: usize = 16 << 10;
+/// While others wait for the memory of a response, its client has this time for each step of the response.
+pub const EVICT_AFTER: Duration = Duration::from_secs(2);
+/// The length of such a step. It bounds the time for which a slow client keeps others waiting: 16 s for 4 MiB.
+const STEP_BYTES: usize = 512 << 10;
+
+/// The reason why a response cannot be completed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BudgetedWriteError {
+    /// The response has to give up its share.
+    #[error("the client reads too slowly, and others wait for the memory of its response")]
+    Evicted,
+}
 
 /// The sending end of a response. Dropping it before the response is complete aborts the response.
 #[derive(Debug)]
@@ -114,6 +128,26 @@ impl BackpressuredHttpBodyWriter {
         }
     }
 
+    /// Like [`Self::write`], for bytes that have a share of a budget.
+    ///
+    /// # Errors
+    /// If the client takes longer than [`EVICT_AFTER`] for a step, and others wait for that budget.
+    pub async fn write_budgeted(
+        &mut self,
+        bytes: &[u8],
+        share: &MemoryBudgetReservation,
+    ) -> Result<(), BudgetedWriteError> {
+        for (number, step) in bytes.chunks(STEP_BYTES).enumerate() {
+            self.is_torn |= number > 0;
+            tokio::select! {
+                biased;
+                () = self.write(step) => {}
+                () = async { share.evicted(Instant::now() + EVICT_AFTER).await } => return Err(BudgetedWriteError::Evicted),
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a [`Self::write`] was cancelled after a part of its bytes.
     pub fn is_torn(&self) -> bool {
         self.is_torn
@@ -173,14 +207,13 @@ impl http_body::Body for BackpressuredHttpBody {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use http_body_util::BodyExt as _;
     use prometheus_client::metrics::counter::Counter;
     use prometheus_client::metrics::gauge::Gauge;
-    use tokio::time::timeout;
+    use tokio::time::{sleep, timeout};
 
     use super::*;
+    use crate::budget::MemoryBudget;
     use crate::streams::{StreamLimiter, StreamSlotKind};
 
     #[tokio::test]
@@ -203,6 +236,38 @@ mod tests {
         }
         assert_eq!(taken, text.as_bytes());
         assert!(take().is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_client_that_stops_or_trickles_loses_its_response_to_others() {
+        let text = vec![7; 8 * STEP_BYTES];
+        let step = STEP_BYTES / PIECE_BYTES;
+        // The client takes this many pieces, each after a pause.
+        for (pieces, pause_milliseconds, expected, seconds) in [
+            (8 * step, 50, Ok(()), 12),
+            (8 * step, 100, Err(BudgetedWriteError::Evicted), 2),
+            (step - 1, 50, Err(BudgetedWriteError::Evicted), 3),
+            (0, 0, Err(BudgetedWriteError::Evicted), 2),
+        ] {
+            let budget = MemoryBudget::new(1, &Gauge::default(), &Counter::default());
+            let mut share = budget.share();
+            share.grow(1).await;
+            let mut other = budget.share();
+            let (mut writer, mut body) = BackpressuredHttpBodyWriter::open(None);
+            let reading = async {
+                for _ in 0..pieces {
+                    sleep(Duration::from_millis(pause_milliseconds)).await;
+                    drop(body.frame().await);
+                }
+            };
+            let began = Instant::now();
+            let written = tokio::select! {
+                written = writer.write_budgeted(&text, &share) => written,
+                ((), ()) = async { tokio::join!(reading, other.grow(1)) } => panic!("the budget is used up"),
+            };
+            assert_eq!(writer.is_torn(), expected.is_err());
+            assert_eq!((written, began.elapsed().as_secs()), (expected, seconds));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -53,7 +53,7 @@ use raftlog_proto::v1::{
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::relayed::{CLIENT, READ_INDEX};
 use raftlog_time::UnixMicros;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Code, Request, Response, Status};
 
@@ -67,8 +67,6 @@ use crate::runtime::handle::{ReplicatorCoreHandle, ReplicatorShutdownError};
 
 /// Maximum time that a read waits for its read index.
 const READ_INDEX_MAX: Duration = Duration::from_secs(5);
-/// While others wait for its memory, a page of subjects is aborted if its client takes longer than this.
-const SLOW_PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See [`OperationLog`].
 pub(in crate::runtime) struct OperationLogService {
@@ -414,10 +412,8 @@ impl OperationLog for OperationLogService {
         let (mut writer, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(&slot)));
         slot.spawn(async move {
             writer.write(&prefix(page.len())).await;
-            tokio::select! {
-                biased;
-                () = writer.write(&page) => writer.complete_with(&Status::ok("")),
-                () = share.evicted(Instant::now() + SLOW_PAGE_TIMEOUT) => {}
+            if writer.write_budgeted(&page, &share).await.is_ok() {
+                writer.complete_with(&Status::ok(""));
             }
         });
         Ok(respond(ListSubjectsResponse::default(), Body::new(body)))

@@ -9,8 +9,8 @@ use http_body_util::BodyExt as _;
 use prost::Message as _;
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetReservation};
-use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
+use raftlog_net::streams::{EVICT_AFTER, StreamSlot};
 use raftlog_proto::{
     MESSAGE_BYTES_MAX, SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, error, reason, v1,
 };
@@ -19,7 +19,6 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::batch::{HttpEncodedBatch, ReadResponseFormat};
-use super::writer::EVICT_AFTER;
 use crate::backend::ReplicatorReadBackend;
 use crate::shared::ResponseMemoryBudgets;
 

@@ -2,23 +2,18 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use raftlog_access::AccessPermit;
 use raftlog_net::budget::MemoryBudgetReservation;
-use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
-use tokio::time::Instant;
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, BudgetedWriteError, StreamSlot};
 use tonic::Status;
 
 use super::batch::ReadResponseFormat;
 use crate::json;
 use crate::problem::HttpProblem;
-
-/// While a budget is used up, a response that takes longer than this for one message is aborted.
-pub(super) const EVICT_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a response ends before it is complete.
 #[derive(Debug)]
@@ -90,9 +85,6 @@ pub(super) async fn write_budgeted(
     text: &[u8],
     share: &MemoryBudgetReservation,
 ) -> Result<(), HttpReadAbortReason> {
-    tokio::select! {
-        biased;
-        () = writer.write(text) => Ok(()),
-        () = async { share.evicted(Instant::now() + EVICT_AFTER).await } => Err(HttpReadAbortReason::Abort),
-    }
+    let written = writer.write_budgeted(text, share).await;
+    written.map_err(|BudgetedWriteError::Evicted| HttpReadAbortReason::Abort)
 }

@@ -4,12 +4,10 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use raftlog_net::streams::grpc::prefix;
-use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::header::CONTENT_TYPE;
@@ -24,8 +22,6 @@ use crate::grpc::{callers, fast_path};
 
 /// The paths of the methods begin with this.
 pub(crate) const SERVICE: &str = "/raftlog.v1.Consumers/";
-/// While others wait for its memory, a client has this time to read a long response.
-const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) struct ConsumersServer(pub(crate) Arc<ConsumerRouter>);
@@ -90,12 +86,9 @@ fn paced(data: Vec<u8>, share: MemoryBudgetReservation) -> Response<Body> {
     let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
     tokio::spawn(async move {
         // If the client has gone, writing does not wait.
-        tokio::select! {
-            biased;
-            () = writer.write(&data) => {}
-            () = share.evicted(Instant::now() + SLOW_CLIENT_TIMEOUT) => return,
+        if writer.write_budgeted(&data, &share).await.is_ok() {
+            writer.complete_with(&Status::ok(""));
         }
-        writer.complete_with(&Status::ok(""));
     });
     let mut response = Response::new(Body::new(body));
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);

@@ -9,7 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use processes::address::ServiceAddress;
 use processes::cluster::TestCluster;
 use processes::http;
-use processes::wait::WAIT_TIMEOUT;
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use raftlog_tls::{MaybeTlsStream, TlsClient};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -129,19 +129,31 @@ impl TestHttpClient {
         body: impl Into<Bytes>,
     ) -> TestHttpResponse {
         let open = self.open(line, headers, body).await;
-        let body = timeout(WAIT_TIMEOUT, open.body.collect())
+        timeout(WAIT_TIMEOUT, open.read_to_end())
             .await
             .expect(line)
-            .expect(line);
-        TestHttpResponse {
-            status: open.status,
-            headers: open.headers,
-            body: body.to_bytes(),
-        }
+            .expect(line)
     }
 
     pub(crate) async fn get(&self, path: &str) -> TestHttpResponse {
         self.request(&format!("GET {path}"), &[], "").await
+    }
+
+    /// Repeats a request to a node whose buffers are full, until its response is complete. Such a node cannot tell a pause of the host from
+    /// a client that has stopped reading. `on_begin` is called whenever a successful response begins.
+    pub(crate) async fn get_despite_full_buffers(&self, path: &str, on_begin: impl Fn()) -> TestHttpResponse {
+        let line = format!("GET {path}");
+        eventually(&line, async || {
+            let open = self.open(&line, &[], "").await;
+            if open.status == 200 {
+                on_begin();
+            }
+            match timeout(WAIT_TIMEOUT, open.read_to_end()).await.expect(&line) {
+                Ok(rejected) if [429, 503].contains(&rejected.status) => Err(format!("{rejected:?}")),
+                other => other.map_err(|aborted| aborted.to_string()),
+            }
+        })
+        .await
     }
 
     /// Appends an operation, and returns its index.
@@ -164,6 +176,16 @@ impl TestHttpClient {
 }
 
 impl StreamingHttpResponse {
+    /// Fails if the node aborts the response.
+    async fn read_to_end(self) -> hyper::Result<TestHttpResponse> {
+        let body = self.body.collect().await?;
+        Ok(TestHttpResponse {
+            status: self.status,
+            headers: self.headers,
+            body: body.to_bytes(),
+        })
+    }
+
     /// The text before the next `end`; `Ok(None)` at the end of a complete response.
     pub(crate) async fn until(&mut self, end: &str) -> hyper::Result<Option<String>> {
         let mut searched = 0;

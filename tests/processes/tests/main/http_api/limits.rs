@@ -107,7 +107,8 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     for _ in 0..9 {
         stalled.push(http2.open("GET /v1/operations?from=3", &[], "").await);
     }
-    assert_eq!(http1.get("/v1/operations/3").await.body.len(), 1 << 20);
+    let long = http1.get_despite_full_buffers("/v1/operations/3", || ()).await;
+    assert_eq!(long.body.len(), 1 << 20);
     assert!(metric(&cluster, leader, "raftlog_node_http_evictions_total").await > 0);
     // The responses get their memory in any order, so any of them may have been aborted.
     let mut unread = stalled.iter_mut();

@@ -1,5 +1,7 @@
 //! Tenants whose certificates have the same common name, and tenants that leave responses unread.
 
+use std::cell::{Cell, OnceCell};
+
 use futures::future::join_all;
 use processes::certificates::TestCertificates;
 use processes::cluster::{TestCluster, TestClusterConfig};
@@ -115,7 +117,7 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
     // The window of HTTP/2 holds a page back, unlike the buffers of a socket.
     let idle = billing.clone().with_http2().await;
     let line = format!("GET {LONG}");
-    let begun = std::cell::Cell::new(0);
+    let begun = Cell::new(0);
     let unread = join_all((0..UNREAD).map(|_| async {
         let response = idle.open(&line, &[], "").await;
         begun.set(begun.get() + 1);
@@ -134,18 +136,16 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
             .await
             .json(200);
         assert_eq!(short["subjects"][0]["subject"], "orders/short/1");
-        // On a busy host, this page may move so slowly that the replicator takes it for unread too.
-        let long = eventually("the page of the other client", async || {
-            match mailer.get(LONG).await {
-                rejected if rejected.status == 503 => Err(format!("{rejected:?}")),
-                page => Ok(page.json(200)),
-            }
-        })
-        .await;
+        let served_before = OnceCell::new();
+        let on_begin = || {
+            served_before.get_or_init(|| begun.get());
+        };
+        let long = mailer.get_despite_full_buffers(LONG, on_begin).await.json(200);
         assert_eq!(long["subjects"].as_array().unwrap().len(), 4);
+        served_before.into_inner().unwrap()
     };
     tokio::select! {
         _ = unread => panic!("the pages waited for all unread pages"),
-        () = others => assert!(begun.get() < UNREAD / 2, "{} pages came first", begun.get()),
+        served_before = others => assert!(served_before < UNREAD / 2, "{served_before} pages came first"),
     }
 }
