@@ -134,7 +134,8 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
     };
     let mut now = client.watch(now).await.unwrap().into_inner();
     assert_eq!(watch_until(&mut now, 1).await, [] as [u64; 0]);
-    let (node, _) = MockNode::start(program.clients, 0).await;
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let log = MockNodeLog::numbered(5);
     node.feed(&log.0, 2).await;
     assert_eq!(watch_until(&mut early, 2).await, [1, 2]);
@@ -275,6 +276,7 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--watchers-max", "128"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let log = MockNodeLog::of((0..64).map(|_| vec![1; 256 << 10]));
     let end = log.0.len() as u64;
     // Calls on a connection share its flow control, so the client that reads has its own connection.

@@ -153,6 +153,7 @@ async fn lag_includes_the_message_that_a_client_does_not_take() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &[]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let mut stalled = watch(&program, from(1)).await;
     let mut other = watch(&program, from(1)).await;
     let mut log = MockNodeLog::default();
@@ -200,7 +201,7 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.confirms_contact = true;
+    node.keep_confirming_contact();
     let mut stalled = watch(&program, from(1)).await.unwrap();
     let mut others = Vec::new();
     for _ in 0..9 {
@@ -215,11 +216,7 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
         feed(&mut node, &mut log, 10).await;
         let last = log.0.len() as u64;
         for stream in &mut others {
-            // The node goes on confirming its contact, because the other watches wait meanwhile.
-            let (all, _) = tokio::select! {
-                read = read_to(stream, last) => read,
-                ended = node.ended() => panic!("{ended:?}"),
-            };
+            let (all, _) = read_to(stream, last).await;
             assert!(all.iter().map(|operation| operation.index).eq(seen + 1..=last));
         }
         seen = last;
@@ -276,14 +273,16 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
         .each_ref()
         .map(|directory| TestReplicatorProcess::start(directory.path()));
     let [one, other] = &programs;
-    let (node, _) = MockNode::start(one.clients, 0).await;
+    let (mut node, _) = MockNode::start(one.clients, 0).await;
+    node.keep_confirming_contact();
     node.feed(&log.0, 20).await;
     let mut stream = watch(one, from(1)).await.unwrap();
     let (_, token) = read_to(&mut stream, 20).await;
     assert!(token.len() <= 64, "{token}");
     // Watches resume at once, also at a replicator that has no operation yet, and then fewer than were read.
     let mut early = watch(other, resume_after(&token)).await.unwrap();
-    let (other_node, _) = MockNode::start(other.clients, 0).await;
+    let (mut other_node, _) = MockNode::start(other.clients, 0).await;
+    other_node.keep_confirming_contact();
     other_node.feed(&log.0, 10).await;
     let mut same = watch(one, resume_after(&token)).await.unwrap();
     node.feed(&[], 40).await;
@@ -369,6 +368,7 @@ async fn a_token_before_a_dropped_operation_is_refused_with_the_first_held_index
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let mut log = MockNodeLog::default();
     let mut stream = watch(&program, from(1)).await.unwrap();
     let mut tokens = Vec::new();

@@ -1,6 +1,7 @@
 //! A mock node, for tests of a replicator.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 
 use bytes::Bytes;
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity, attributes_hash};
@@ -17,9 +18,10 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Status, Streaming};
 
 use crate::program::WAIT_TIMEOUT;
 
@@ -100,12 +102,10 @@ pub(crate) const NODE_1: MockNodeIdentity = MockNodeIdentity {
 /// An open stream to a replicator.
 pub(crate) struct MockNode {
     pub(crate) requests: mpsc::Sender<ReplicateLogRequest>,
-    responses: Streaming<ReplicateLogResponse>,
+    responses: Pin<Box<dyn Stream<Item = Result<ReplicateLogResponse, Status>> + Send + Sync>>,
     executor: ExecutorStatus,
     /// The executed index that would survive a crash, as the replicator last reported it.
     pub(crate) durable_executed_index: u64,
-    /// Whether [`MockNode::next`] responds to requests for a read index. Otherwise, watches end after 5 s without an operation.
-    pub(crate) confirms_contact: bool,
 }
 
 impl MockNode {
@@ -148,10 +148,9 @@ impl MockNode {
             .into_inner();
         Ok(Self {
             requests,
-            responses,
+            responses: Box::pin(responses),
             executor: ExecutorStatus::default(),
             durable_executed_index: 0,
-            confirms_contact: false,
         })
     }
 
@@ -200,6 +199,31 @@ impl MockNode {
         (node, position)
     }
 
+    /// From now on, a task responds to all requests for a read index. Otherwise, watches end after 5 s without an operation.
+    pub(crate) fn keep_confirming_contact(&mut self) {
+        let (others, queue) = mpsc::unbounded_channel::<Result<ReplicateLogResponse, Status>>();
+        let mut responses =
+            std::mem::replace(&mut self.responses, Box::pin(UnboundedReceiverStream::new(queue)));
+        let requests = self.requests.clone();
+        tokio::spawn(async move {
+            while let Some(response) = responses.next().await {
+                let message = response.as_ref().ok().and_then(|it| it.message.as_ref());
+                let is_open = if let Some(Answer::ReadIndex(request)) = message {
+                    let message = Some(Message::ReadIndex(ReadIndexAnswer {
+                        id: request.id,
+                        ..Default::default()
+                    }));
+                    requests.send(ReplicateLogRequest { message }).await.is_ok()
+                } else {
+                    others.send(response).is_ok()
+                };
+                if !is_open {
+                    return;
+                }
+            }
+        });
+    }
+
     pub(crate) async fn send(&self, message: Message) {
         self.requests
             .send(ReplicateLogRequest {
@@ -222,7 +246,7 @@ impl MockNode {
     /// for a read index come at any time.
     pub(crate) async fn next(&mut self) -> Result<Option<Answer>, Status> {
         loop {
-            let response = timeout(WAIT_TIMEOUT, self.responses.message())
+            let response = timeout(WAIT_TIMEOUT, self.responses.try_next())
                 .await
                 .expect("the replicator answers");
             match response?.and_then(|response| response.message) {
@@ -230,16 +254,6 @@ impl MockNode {
                 other => {
                     if let Some(Answer::Progress(progress)) = &other {
                         self.durable_executed_index = progress.durable_executed_index;
-                    }
-                    if self.confirms_contact
-                        && let Some(Answer::ReadIndex(request)) = &other
-                    {
-                        let confirmation = ReadIndexAnswer {
-                            id: request.id,
-                            index: self.durable_executed_index,
-                            refused: false,
-                        };
-                        self.send(Message::ReadIndex(confirmation)).await;
                     }
                     return Ok(other);
                 }
@@ -250,7 +264,7 @@ impl MockNode {
     /// Waits for a status of the executor that `enough` accepts.
     pub(crate) async fn executor(&mut self, enough: impl Fn(&ExecutorStatus) -> bool) -> ExecutorStatus {
         while !enough(&self.executor) {
-            let response = timeout(WAIT_TIMEOUT, self.responses.message()).await;
+            let response = timeout(WAIT_TIMEOUT, self.responses.try_next()).await;
             let response = response.unwrap_or_else(|_| panic!("the executor stays as {:?}", self.executor));
             if let Some(Answer::Executor(status)) = response.unwrap().unwrap().message {
                 self.executor = status;

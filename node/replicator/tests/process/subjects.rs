@@ -273,6 +273,7 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let mut log = MockNodeLog::default();
     append(&mut log, "other", 1);
     feed(&mut node, &log, 0).await;
@@ -307,14 +308,10 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
     append(&mut log, "other", 1);
     feed(&mut node, &log, fed).await;
     assert_eq!(metric(&program, "watch_messages_encoded_total"), encoded);
-    // The node confirms its contact with a leader, so that the watch lasts until its keep-alive message.
     let idle = loop {
-        tokio::select! {
-            () = node.serve_read_index(Some(WATCHES + 3)) => {}
-            idle = message(&mut watches[0]) => match idle.unwrap() {
-                idle if idle.searched_through == Some(WATCHES + 3) => break idle,
-                idle => assert!(idle.operations.is_empty()),
-            }
+        match message(&mut watches[0]).await.unwrap() {
+            idle if idle.searched_through == Some(WATCHES + 3) => break idle,
+            idle => assert!(idle.operations.is_empty()),
         }
     };
     append(&mut log, "other", 1);

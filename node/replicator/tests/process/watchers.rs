@@ -137,6 +137,7 @@ async fn watches_leave_half_of_the_connections_to_others() {
         .stdout(Stdio::piped());
     let program = TestReplicatorProcess::spawn(limited);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     feed(&mut node, &mut MockNodeLog::default(), 1).await;
     // The port has a quarter of 128 connections.
     let mut watches = Vec::new();
@@ -150,7 +151,8 @@ async fn watches_leave_half_of_the_connections_to_others() {
 async fn watches_at_the_end_of_the_log_share_their_messages() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
-    let (node, _) = MockNode::start(program.clients, 0).await;
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let mut client = program.operation_log().await;
     let mut watches = Vec::new();
     for _ in 0..300 {
@@ -175,6 +177,7 @@ async fn an_idle_watch_sends_its_position_on_request() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.keep_confirming_contact();
     let log = MockNodeLog::numbered(3);
     node.feed(&log.0, 2).await;
     node.progress(|progress| progress.executed_index == 2).await;
@@ -196,16 +199,14 @@ async fn an_idle_watch_sends_its_position_on_request() {
         (open(resume_after(&token)).await, &token),
         (open(from(9)).await, ""),
     ];
-    tokio::select! {
-        () = async {
-            for _ in ["at once", "after five seconds"] {
-                for (stream, token) in &mut watches {
-                    let got = message(stream).await.unwrap();
-                    assert_eq!((got.operations.len(), got.commit_index, &*got.resume_token), (0, 2, *token));
-                }
-            }
-        } => {}
-        () = async { loop { node.serve_read_index(Some(2)).await; } } => {}
+    for _ in ["at once", "after five seconds"] {
+        for (stream, token) in &mut watches {
+            let got = message(stream).await.unwrap();
+            assert_eq!(
+                (got.operations.len(), got.commit_index, &*got.resume_token),
+                (0, 2, *token)
+            );
+        }
     }
     node.feed(&[], 3).await;
     assert_eq!(message(&mut plain).await.unwrap().operations.len(), 1);
