@@ -53,8 +53,8 @@ const sum = (groups) => groups.reduce((total, group) => total + group.queues, 0)
 
 export const clear = () => show([], 'Counting…');
 
-// Shows the groups after each step.
-export async function load(signal) {
+// Shows the groups after each step, if `mayShow()`.
+export async function load(signal, mayShow) {
   const { name, state, prefix } = current();
   let groups = [];
   let total = 0;
@@ -68,7 +68,7 @@ export async function load(signal) {
       const others = total - sum(groups.slice(0, SHOWN_MAX));
       const counted = `${count(total, `${state} queue`.trim())}${prefix ? ' with this prefix' : ''}`;
       const rest = others > 0 ? ` Rarer errors, of ${count(others, 'queue')}, are not listed.` : '';
-      show(groups, after === null ? `${counted}, as of ${clock()}.${rest}` : `Counting… ${counted} so far`);
+      if (mayShow()) show(groups, after === null ? `${counted}, as of ${clock()}.${rest}` : `Counting… ${counted} so far`);
     } while (after !== null);
   } catch (error) {
     if (!signal.aborted) show([], `The errors were not counted: ${plain(error.message)}`);

@@ -68,7 +68,7 @@ function answered(status) {
     showLists();
   } else if (openQueues(consumer) <= FOLLOWED_MAX && searches.size === 0 && isIdle()) {
     search(queues, isIdle);
-    search(errors);
+    search(errors, isIdle);
   }
 }
 

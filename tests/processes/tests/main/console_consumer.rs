@@ -68,7 +68,23 @@ async fn expect_pages_and_filters(browser: &mut HeadlessBrowser) {
     expect_texts(browser, ".subject", "orders/1").await;
     enter(browser, "#states [href$=parked]").await;
     expect_texts(browser, "#errors strong", "147|2").await;
-    enter(browser, "#errors [href*=declined]").await;
+    // A link that gets the focus during a refresh keeps it. The next request for the status follows the end of that refresh.
+    let focus_during_refresh = "{
+        const plainFetch = window.fetch;
+        let isAnswered = false;
+        window.fetch = async (path, options) => {
+            if (isAnswered) Object.assign(window, { fetch: plainFetch, isRefreshed: true });
+            const isCount = String(path).includes('/consumer/errors');
+            if (isCount) document.querySelector('#errors [href*=declined]').focus();
+            const response = await plainFetch(path, options);
+            isAnswered ||= isCount;
+            return response;
+        };
+        window.isRefreshed = false;
+    }";
+    run(browser, focus_during_refresh).await;
+    wait_until(browser, "a refresh", "isRefreshed").await;
+    browser.press("Enter", 13).await;
     expect_texts(browser, ".subject", "orders/2|orders/3").await;
 }
 
@@ -110,7 +126,8 @@ async fn expect_actions(browser: &mut HeadlessBrowser, cluster: &TestCluster, bi
     assert_eq!(billing.consume(1).await, [2]);
 
     enter(browser, "#pause").await;
-    confirm(browser, "Pause billing?", "Resume consumer").await;
+    confirm(browser, "Pause billing?", "Paused the consumer.").await;
+    expect_shown(browser, "Resume consumer").await;
     billing.wait_for(json!({"paused": true})).await;
     enter(browser, "#resume").await;
     confirm(browser, "Resume billing?", "Pause consumer").await;
