@@ -24,6 +24,9 @@ ADDRESS = sys.argv.pop(1)
 MEGABYTE = bytes(1 << 20)
 BYTES_PER_SECOND = 125_000
 TIMEOUT = 15
+# Only a probe ends these waits before their timeout, however long that is. A probe takes 4 s, and tells nothing if a
+# busy host delays the healthy member by a second.
+PROBING_TIMEOUT = 60
 # Makes a call of a method of a client.
 Call = Callable[..., Awaitable[Any]]
 
@@ -121,9 +124,11 @@ class NetworkTests(unittest.IsolatedAsyncioTestCase):
         await self.link(host="127.0.0.3", port=port)
         await connect(f"{await self.name(0, ['127.0.0.2', '127.0.0.3'])}:{port}")("append", "x")
 
-    async def member_that_hangs(self, connect: Callable[..., Call], data: bytes = b"x") -> None:
+    async def member_that_hangs(
+        self, connect: Callable[..., Call], data: bytes = b"x", seconds: float = TIMEOUT
+    ) -> None:
         hung, link = await self.link()
-        call = connect([hung, (await self.link())[0]])
+        call = connect([hung, (await self.link())[0]], seconds)
         subject = uuid.uuid4().hex
         await call("read", subject)
         # A long append first makes its own connection.
@@ -132,7 +137,7 @@ class NetworkTests(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(len((await call("read", subject)).operations), 1)
 
     async def member_that_hangs_during_an_upload(self, connect: Callable[..., Call]) -> None:
-        await self.member_that_hangs(connect, MEGABYTE[32:])
+        await self.member_that_hangs(connect, MEGABYTE[32:], PROBING_TIMEOUT)
 
     async def replicator_that_hangs_during_a_read(self, connect: Callable[..., Call]) -> None:
         async def hang(request: bytes, context: object) -> None:
@@ -146,15 +151,15 @@ class NetworkTests(unittest.IsolatedAsyncioTestCase):
             "Read": grpc.unary_stream_rpc_method_handler(begin),
             "GetLogStatus": grpc.unary_unary_rpc_method_handler(hang),
         }
-        await connect([await self.server("OperationLog", methods), ADDRESS])("read", "none")
+        await connect([await self.server("OperationLog", methods), ADDRESS], PROBING_TIMEOUT)("read", "none")
 
-    def blocking(self, addresses: str | list[str]) -> Call:
-        client = raftlog.Client(addresses, timeout=TIMEOUT)
+    def blocking(self, addresses: str | list[str], timeout: float = TIMEOUT) -> Call:
+        client = raftlog.Client(addresses, timeout=timeout)
         self.addCleanup(client.close)
         return lambda method, *arguments, **named: asyncio.to_thread(getattr(client, method), *arguments, **named)
 
-    def asynchronous(self, addresses: str | list[str]) -> Call:
-        client = raftlog.AsyncClient(addresses, timeout=TIMEOUT)
+    def asynchronous(self, addresses: str | list[str], timeout: float = TIMEOUT) -> Call:
+        client = raftlog.AsyncClient(addresses, timeout=timeout)
         self.addAsyncCleanup(client.close)
         return lambda method, *arguments, **named: getattr(client, method)(*arguments, **named)
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::permit::TestClusterPermit;
 use processes::process::TestProcess;
 use processes::wait::eventually;
 use raftlog_net::listener::raise_descriptor_limit;
@@ -74,6 +75,8 @@ async fn streams_wait_for_their_turn_and_propose_each_operation_once() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn streams_that_wait_for_a_slow_commit_do_not_block_their_connection() {
+    // All messages have to arrive within one election timeout.
+    let _room = TestClusterPermit::for_heavy_load().await;
     let mut cluster = TestCluster::start(TestClusterConfig::with_timings("10s..12s", "100ms").of(2)).await;
     let leader = cluster.leader().await;
     cluster.node(3 - leader).process().signal(Signal::STOP);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::permit::TestClusterPermit;
 use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
 use serde_json::{Value, json};
 
@@ -68,6 +69,8 @@ async fn pool_survives_a_rollback_changes_of_leader_a_snapshot_an_erasure_and_a_
         .with_node_flags(&["--retain-all", "--allow-erasure"]);
     config.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
     let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
+    // An election would end the leases, and beside other clusters this load can cause one.
+    let _room = TestClusterPermit::for_heavy_load().await;
     let mut cluster = release.start_upgraded(config).await;
     let consumer = ConsumerHttpClient::at(&cluster, 1, "jobs")
         .create(json!({"start": "first", "lease_timeout": "1h"}))

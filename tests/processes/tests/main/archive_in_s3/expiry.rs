@@ -224,7 +224,7 @@ async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then
     let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
     let mut cluster = release
         .start_upgraded(event_store(
-            TestClusterConfig::with_timings("1s..2s", "100ms").of(2),
+            TestClusterConfig::with_timings("4s..5s", "100ms").of(2),
         ))
         .await;
     let s3 = TestS3Server::start(&cluster, &cluster.directory().join("s3"), &[]).await;

@@ -11,7 +11,17 @@ use super::ExpiredJobsFixture;
 
 async fn run(log: &ExpiredJobsFixture, raftctl: &Path, line: &str) -> FinishedProcess {
     let words: Vec<_> = line.split(' ').collect();
-    process::run(raftctl, &log.cluster.with_addresses(&words), b"").await
+    // A command that has to fail may retry until its short timeout. On a busy host, that can pass before the first response.
+    eventually(line, async || {
+        let finished = process::run(raftctl, &log.cluster.with_addresses(&words), b"").await;
+        let errors = finished.stderr.concat();
+        let is_silent = finished.stdout.is_empty() && !errors.contains("expired");
+        if line.contains("--timeout") && finished.code == 1 && is_silent {
+            return Err(errors);
+        }
+        Ok(finished)
+    })
+    .await
 }
 
 async fn check_any_version(log: &ExpiredJobsFixture, raftctl: &Path) {

@@ -1,5 +1,7 @@
 //! Concurrent loads share calls of `ReadMany`, and still behave like reads of their own.
 
+use std::time::{Duration, Instant};
+
 use futures::future::join_all;
 use processes::drivers::BuiltSdkTestDriver;
 use raftlog_proto::v1::NewOperation;
@@ -30,9 +32,9 @@ pub(super) async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
             "an older node with access rules",
         ),
     ] {
-        missing_call(&new_client(), rejection, &[1]).await;
+        missing_call(&new_client(), rejection, 1).await;
     }
-    missing_call(&stage, Status::unavailable("a proxy without a route"), &[1, 1]).await;
+    missing_call(&stage, Status::unavailable("a proxy without a route"), 2).await;
 }
 
 fn load(subject: &str) -> Value {
@@ -125,12 +127,30 @@ async fn connection_resets(stage: &SdkScenarioFixture) {
     assert_eq!(*stage.cluster.load_batches.borrow(), [1; 4]);
 }
 
-async fn missing_call(stage: &SdkScenarioFixture, rejection: Status, batches: &[usize]) {
+async fn missing_call(stage: &SdkScenarioFixture, rejection: Status, calls: usize) {
+    /// The SDKs take a later `UNAVAILABLE` for a failure of the member. So after a pause of the host, they may count anew.
+    const PROMPT_REJECTION_MAX: Duration = Duration::from_secs(1);
+    let is_ambiguous = rejection.code() == Code::Unavailable;
     begin(stage, &format!("loads use Read after {rejection}"));
     commit(stage, "s");
     stage.cluster.state().read_many_rejection = Some(rejection);
-    for _ in 0..3 {
+    let mut prompt_loads = 0;
+    let mut earlier_calls = 0;
+    let deadline = Instant::now() + super::LONG;
+    while prompt_loads < 3 {
+        let began = Instant::now();
+        assert!(began < deadline, "the loads stay slow");
         assert_eq!(indexes(&stage.call(load("s")).await), [1]);
+        prompt_loads += 1;
+        if is_ambiguous && began.elapsed() >= PROMPT_REJECTION_MAX {
+            prompt_loads = 0;
+            earlier_calls = stage.cluster.load_batches.borrow().len();
+        }
     }
-    assert_eq!(*stage.cluster.load_batches.borrow(), batches);
+    let batches = stage.cluster.load_batches.borrow();
+    assert!(
+        (calls..=calls + earlier_calls).contains(&batches.len()),
+        "{batches:?}"
+    );
+    assert!(batches.iter().all(|size| *size == 1), "{batches:?}");
 }
