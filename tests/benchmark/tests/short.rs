@@ -36,7 +36,7 @@ fn is_empty(directory: &Path) -> bool {
 /// Runs a command, which has to delete its data.
 async fn run(command: &str) -> FinishedProcess {
     let data = tempfile::tempdir().expect("a directory can be made");
-    let finished = process::run(Path::new(BENCHMARK), &flags(command, data.path()), b"").await;
+    let finished = process::run_tool(Path::new(BENCHMARK), &flags(command, data.path())).await;
     assert!(is_empty(data.path()));
     finished
 }
