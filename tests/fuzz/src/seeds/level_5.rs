@@ -153,8 +153,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_compressed_segment_is_valid() {
+    fn the_compressed_segments_are_valid() {
         assert!(crate::archive::decoded(&compressed_segment().into()));
+        assert!(crate::archive::decoded(&segment_with_hole().into()));
     }
 
     /// The numbers of leases, waits and updates that an input leaves.
