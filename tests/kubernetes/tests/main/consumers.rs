@@ -494,7 +494,10 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     submit("orders/1", "paused");
     let rejection = team.try_patch(&json!({"delay": "401d"})).unwrap_err();
     assert!(rejection.contains("at most 400d"), "{rejection}");
-    team.try_patch(&json!({"delay": "1s"})).unwrap();
+    let rejection = team.try_patch(&json!({"maxRate": "5/d"})).unwrap_err();
+    assert!(rejection.contains("100/s, 30/m or 1000/h"), "{rejection}");
+    let limits = json!({"delay": "1s", "maxLeases": 3, "maxRate": "600/m", "attemptTimeout": "5m"});
+    team.try_patch(&limits).unwrap();
     let reserved = json!({"env": [{"name": "REPLICATOR_HTTP_TOKEN_FILE", "value": "/token"}]});
     let rejection = team.try_patch(&reserved).unwrap_err();
     assert!(rejection.contains("use the field"), "{rejection}");
@@ -521,7 +524,14 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     let resumed = team
         .raftctl(&["consumer", "resume", &team.consumer(), "--output=json"])
         .unwrap();
-    assert!(resumed.contains(r#""delay":"1s""#), "{resumed}");
+    for setting in [
+        r#""delay":"1s""#,
+        r#""max_leases":3"#,
+        r#""max_rate":"600/m""#,
+        r#""attempt_timeout":"5m""#,
+    ] {
+        assert!(resumed.contains(setting), "{setting}: {resumed}");
+    }
     until_accepted(&team, &submit("refunds/1", "another-prefix"));
     let workers = team.workers();
 
