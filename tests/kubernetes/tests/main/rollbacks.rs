@@ -82,12 +82,6 @@ fn until_operator(installed: &OperatorInstallation, image: &str) {
     });
 }
 
-fn append(cluster: &RaftClusterHandle<'_>, data: &str) {
-    eventually("an append", || {
-        cluster.raftctl(1, &["submit", "--subject=orders/1", data])
-    });
-}
-
 fn until_delivered(team: &TenantTestNamespace, data: &str) {
     eventually(&format!("the delivery of {data}"), || {
         let requests = team.requests()?;
@@ -147,14 +141,14 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
         cluster.until("Degraded", false);
         assert_eq!(state(), before, "revision {revision}");
         team.kubectl(&["rollout", "status", "deployment/hook-consumer", "--timeout=3m"]);
-        append(&cluster, revision);
+        append_once(&cluster, "orders/1", revision);
         until_delivered(&team, revision);
     }
 
     rollback(&installed, of_third).unwrap();
     until_operator(&installed, &third.operator);
     until_deliveries_stop_unnoticed(&cluster, &team);
-    append(&cluster, "held-up");
+    append_once(&cluster, "orders/1", "held-up");
 
     // As the page on upgrades says, Helm may reject the first rollback to a CRD that it has kept.
     if let Err(rejection) = rollback(&installed, of_current) {
@@ -197,31 +191,67 @@ pub(crate) fn a_rollback_only_stops_expiry(images: &ImagesUnderTest) {
     skip_without_crd(&installed);
     installed.set(&[]);
     until_operator(&installed, &images.operator);
-    let spec = with(&json!({
-        "replicator": {"retention": {"all": true}, "executor": {"none": {}}},
-        "expire": [{"prefix": "jobs/", "after": "7d"}],
-    }));
-    let cluster = RaftClusterHandle::create(&installed, "events", &spec);
-    cluster.until_ready(1);
-    cluster.until_reason("ExpiryPending", true, "Announced");
-    append(&cluster, "kept");
+    let clusters @ [announced, active] = &[("announced", "1h"), ("active", "0s")].map(|(name, grace)| {
+        let spec = with(&json!({
+            "replicator": {"retention": {"all": true}, "executor": {"none": {}}},
+            "expire": [{"prefix": "jobs/", "after": "1s"}],
+            "env": [{"name": "RAFT_EXPIRE_GRACE", "value": grace}],
+        }));
+        RaftClusterHandle::create(&installed, name, &spec)
+    });
+    for cluster in clusters {
+        cluster.until_ready(1);
+        append_once(cluster, "orders/1", "order");
+        append_once(cluster, "jobs/1", "early-job");
+    }
+    announced.until_reason("ExpiryPending", true, "Announced");
+    until_kept(active, &["order"]);
 
     rollback(&installed, "1").unwrap();
     until_operator(&installed, &previous.operator);
-    until_pruned(&cluster, "/expire");
-    // A write makes the pruning permanent.
-    installed.kubectl(&["label", "raft", "events", "written=yes"]);
-    eventually("a pod that keeps everything", || {
-        let pod = installed.object("pod", &cluster.pod(1))?["spec"].to_string();
-        let keeps_all = pod.contains("--retain-all") && !pod.contains("RAFT_EXPIRE");
-        keeps_all.then_some(()).ok_or(pod)
+    for cluster in clusters {
+        until_pruned(cluster, "/expire");
+        // A write makes the pruning permanent.
+        installed.kubectl(&["label", "raft", cluster.name(), "written=yes"]);
+    }
+    for cluster in clusters {
+        eventually("a pod that keeps everything", || {
+            let pod = installed.object("pod", &cluster.pod(1))?["spec"].to_string();
+            let keeps_all = pod.contains("--retain-all") && !pod.contains(r#""RAFT_EXPIRE""#);
+            keeps_all.then_some(()).ok_or(pod)
+        });
+        cluster.until_ready(1);
+        cluster.until("Stalled", false);
+        append_once(cluster, "jobs/2", "late-job");
+    }
+    eventually("the rule to be retired", || {
+        let status = active.raftctl(1, &["expiry", "status", "--output=json"])?;
+        status
+            .contains(r#""state":"retired""#)
+            .then_some(())
+            .ok_or(status)
     });
-    cluster.until_ready(1);
-    cluster.until("Stalled", false);
-    let order = eventually("the order", || {
-        cluster.raftctl(1, &["watch", "--subject=orders/1"])
+    until_kept(announced, &["order", "early-job", "late-job"]);
+    until_kept(active, &["order", "late-job"]);
+}
+
+fn append_once(cluster: &RaftClusterHandle<'_>, subject: &str, data: &str) {
+    eventually("an append", || {
+        cluster.raftctl(
+            1,
+            &["submit", "--subject", subject, "--idempotency-key", data, data],
+        )
     });
-    assert!(order.contains("kept"), "{order}");
+}
+
+/// Waits until the orders and jobs of a cluster have exactly these data.
+fn until_kept(cluster: &RaftClusterHandle<'_>, expected: &[&str]) {
+    eventually(&format!("{expected:?} in {}", cluster.name()), || {
+        let watch = ["watch", "--prefix=orders/", "--prefix=jobs/", "--output=raw"];
+        let kept = cluster.raftctl(1, &watch)?;
+        let is_expected = kept.lines().eq(expected.iter().copied());
+        is_expected.then_some(()).ok_or(kept)
+    });
 }
 
 /// The old operator has no replica, so that the pods show what the current operator does after the rollback.
