@@ -10,7 +10,7 @@ use raftlog_proto::v1::{self, ConsumerStall, LeaseAction};
 
 use crate::rig::{ConsumerFixture, SECOND, ack, defaults};
 
-fn pooled(queues_max: usize, pool_size: usize) -> ConsumerFixture {
+pub(crate) fn pooled(queues_max: usize, pool_size: usize) -> ConsumerFixture {
     let mut fixture = ConsumerFixture::new(ConsumerLimits {
         queues_max,
         pool_size,

@@ -4,6 +4,7 @@ use raftlog_proto::v1::LeaseAction::{Ack, Nack};
 use raftlog_proto::v1::{Acknowledgement, ConsumerOrder, ConsumerSettings, Lease};
 
 use crate::limits::with_open_gate;
+use crate::pool::pooled;
 use crate::rig::{ConsumerFixture, SECOND, ack, defaults, outcome};
 
 fn postponement(lease: &Lease, seconds: u64) -> Vec<Acknowledgement> {
@@ -121,4 +122,26 @@ fn below_level_6_a_postponement_is_a_nack_in_the_released_format() {
     assert_eq!(fixture.lease(1, "a:1#2").postponements, 0);
     let wait = fixture.stored().unwrap().rows["a"].wait.unwrap();
     assert_eq!((wait.cause as u8, wait.postponements), (0, 0));
+}
+
+#[test]
+fn lag_in_the_pool_begins_with_the_postponement_that_has_ended_first() {
+    let mut fixture = pooled(10, 100);
+    let mut first_end = fixture.now;
+    for index in 1..=50 {
+        fixture.append(&format!("s{index}"));
+        let lease = fixture.pull(1, 1).remove(0);
+        let mut seconds = 900;
+        if index == 30 {
+            seconds = 100;
+            first_end = fixture.now + 100 * SECOND;
+        }
+        assert!(fixture.send_acks(postponement(&lease, seconds)));
+    }
+    fixture.wait(1_000 * SECOND);
+    let status = fixture.status();
+    assert_eq!(
+        (status.oldest_pending_index, status.oldest_pending_time_micros),
+        (30, first_end.0)
+    );
 }

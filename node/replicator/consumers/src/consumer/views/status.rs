@@ -9,6 +9,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::ConsumerContext;
 use crate::api::{ConsumerRejection, require};
 use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::dormant::DormantQueue;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::limiter::LeaseLimiter;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
@@ -225,8 +226,15 @@ impl<'a> ConsumerStatusView<'a> {
             .map(|_| (self.backlog.position() + 1, UnixMicros(0)));
         let oldest = in_queues.or(ahead).or(gone);
         let oldest = oldest.map(|(index, time)| (index, delay::due_time(self.settings, time)));
-        let queues = self.backlog.queues.cohorts().map(|it| it.oldest);
-        let resumed = queues
+        let active = self.backlog.queues.all().map(|(_, queue)| queue);
+        let dormant = self
+            .backlog
+            .queues
+            .dormant
+            .longest_overdue()
+            .map(DormantQueue::to_open);
+        let resumed = active
+            .chain(dormant.as_ref())
             .filter(|queue| queue.wait_cause == QueueWaitCause::Postponement && !queue.is_postponed())
             .filter_map(|queue| Some((queue.next, queue.long_wait_until?)));
         oldest.into_iter().chain(resumed).min_by_key(|(_, due)| *due)

@@ -49,6 +49,8 @@ pub(crate) struct DormantQueueTable {
     classes: BTreeMap<DormantQueueClass, DormantClassMembers>,
     /// The waiting queues by the ends of their waits.
     waits: DormantQueueIndex,
+    /// The queues whose postponements have ended, by the log times of those ends.
+    overdue: DormantQueueIndex,
     errors: SharedQueueErrors,
     /// The queues that differ from their rows after the latest round.
     changed: BTreeSet<DormantQueueSlot>,
@@ -95,6 +97,11 @@ impl DormantQueueTable {
             self.members_from(*class, first)
                 .take_while(move |row| row.next <= last)
         })
+    }
+
+    /// Among the queues whose postponements have ended, the one that has been due longest.
+    pub(crate) fn longest_overdue(&self) -> Option<&DormantQueue> {
+        self.overdue.first().map(|(_, slot)| &self.rows[slot.get()])
     }
 
     /// When the next wait ends.
@@ -206,12 +213,15 @@ impl DormantQueueTable {
             .copied()
     }
 
-    /// Adds a queue to its class, and to the waits.
+    /// Adds a queue to its class, and to the indexes.
     fn link(&mut self, slot: DormantQueueSlot) {
         let row = &self.rows[slot.get()];
         let members = self.classes.entry(row.class()).or_default();
         members.by_next.insert(row.next.0, slot);
         members.depth += row.depth;
+        if let Some(since) = row.overdue_since() {
+            self.overdue.insert(since, slot);
+        }
         if let ActiveDeliveryQueueState::Waiting { until } = row.state {
             self.waits.insert(until.0, slot);
         }
@@ -225,6 +235,9 @@ impl DormantQueueTable {
         members.depth -= row.depth;
         if members.count() == 0 {
             self.classes.remove(&class);
+        }
+        if let Some(since) = row.overdue_since() {
+            self.overdue.remove(since, slot);
         }
         if let ActiveDeliveryQueueState::Waiting { until } = row.state {
             self.waits.remove(until.0, slot);

@@ -184,6 +184,14 @@ impl DormantQueue {
         }
     }
 
+    /// The log time at which its postponement has ended, if it has had no lease since.
+    pub(super) fn overdue_since(&self) -> Option<u64> {
+        let is_waiting =
+            matches!(self.state, ActiveDeliveryQueueState::Waiting { .. }) && self.retained_from.is_none();
+        let is_overdue = self.wait_cause == QueueWaitCause::Postponement && !is_waiting;
+        self.long_wait_until.filter(|_| is_overdue).map(NonZeroU64::get)
+    }
+
     pub(super) fn class(&self) -> DormantQueueClass {
         let lane = match (self.state, self.failures.saturating_add(self.postponements)) {
             (ActiveDeliveryQueueState::Parked, _) => DormantQueueLane::Parked,
