@@ -279,6 +279,11 @@ impl ConsumerLeaderEpochState {
                 self.complete_updates(now, context);
             }
         }
+        if context.expiry_request.is_some() {
+            for consumer in self.consumers.values_mut() {
+                QueuePoolHandler::of(consumer).index_expiring_prefixes(context);
+            }
+        }
         self.poll_expiry(now, commit, context);
         let budgets = self.budgets(context);
         self.count_pool(context);

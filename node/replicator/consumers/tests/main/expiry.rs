@@ -14,6 +14,7 @@ use raftlog_replicate_log::expiry::{CUTOFFS_MAX, ExpiryRecord, ExpiryReviewReque
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
 use raftlog_time::UnixMicros;
 
+use crate::pool::{park_all, pooled};
 use crate::rig::{ConsumerFixture, SECOND, defaults, filtered, outcome, starting};
 
 #[derive(Default)]
@@ -196,6 +197,28 @@ fn second_age_takes_unfinished_operations_and_counts_them() {
     assert_eq!(fixture.progress(), (5, 1));
     fixture.append("j/1");
     fixture.lease(10, "j/1:6");
+}
+
+#[test]
+fn queues_in_the_pool_hold_back_only_their_prefix_and_end_at_the_second_age() {
+    let mut fixture = pooled(10, 100).expiring("j/=20s..40s");
+    for prefix in ["a/", "j/", "o/"] {
+        for number in 0..20 {
+            fixture.append(&format!("{prefix}{number}"));
+        }
+    }
+    assert_eq!(park_all(&mut fixture), 60);
+    assert_eq!(fixture.review(30), 0);
+    assert_eq!(fixture.affected(fixture.drop_request(&[21, 22, 24])), 3);
+    assert_eq!(fixture.review(32), 22);
+    fixture.fail_over();
+    assert_eq!(fixture.review(34), 22);
+    assert_eq!(fixture.affected(fixture.drop_request(&[23])), 1);
+    assert_eq!(fixture.review(36), 24);
+    assert_eq!(fixture.review(41), 40);
+    assert_eq!(fixture.expiry.unfinished, 16);
+    assert_eq!(fixture.progress(), (60, 40));
+    assert_eq!(fixture.stored().unwrap().rows.len(), 40);
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn end_all(fixture: &mut ConsumerFixture, action: LeaseAction, error: fn(&v1::Le
     count
 }
 
-fn park_all(fixture: &mut ConsumerFixture) -> usize {
+pub(crate) fn park_all(fixture: &mut ConsumerFixture) -> usize {
     end_all(fixture, LeaseAction::Park, |_| "down".into())
 }
 

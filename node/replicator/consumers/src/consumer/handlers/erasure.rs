@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use itertools::Itertools as _;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::MonotonicTime;
@@ -174,8 +175,8 @@ impl<'a> ConsumerErasureHandler<'a> {
         let queues = &self.backlog.queues;
         let dormant = queues
             .dormant
-            .between(OperationIndex(0), cutoff)
-            .filter(|row| row.subject().starts_with(prefix));
+            .with_prefix(prefix, cutoff)
+            .sorted_by_key(|row| (row.class(), row.next));
         let affected = queues.select_with(dormant, |subject, queue| {
             queue.next <= cutoff && subject.starts_with(prefix)
         });

@@ -60,6 +60,17 @@ impl<'a> QueuePoolHandler<'a> {
         self.backlog.queues.allowance.places = places;
     }
 
+    /// Spares the review that the node has asked for a visit of the dormant queues outside each rule. The rules of an epoch never change.
+    pub(crate) fn index_expiring_prefixes(&mut self, context: &ConsumerContext) {
+        for rule in context
+            .expiry_request
+            .iter()
+            .flat_map(|request| request.rules.iter())
+        {
+            self.backlog.queues.dormant.index_prefix(rule.prefix());
+        }
+    }
+
     /// Makes room for new queues, and resumes those whose turn is near.
     pub(crate) fn prepare_leases(&mut self, now: MonotonicTime) {
         self.retry_limit.accrue(now, self.backlog.queues.pool_places());

@@ -113,7 +113,7 @@ impl ConsumerBacklogCounter {
         let mut uncounted = Vec::new();
         let mut in_queues = 0;
         let trusts_depths = !backlog.queues.dormant.is_empty();
-        let untracked = backlog.queues.select_dormant(|row| !row.is_depth_tracked);
+        let untracked = backlog.queues.dormant.untracked_subjects();
         for subject in backlog.queues.select(|_, _| true).into_iter().chain(untracked) {
             backlog.queues.edit(&subject, |queue| {
                 let tracked = u64::try_from(queue.depth.count)

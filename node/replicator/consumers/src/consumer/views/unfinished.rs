@@ -56,11 +56,9 @@ impl<'a> UnfinishedOperationsView<'a> {
 
     pub(crate) fn present_bound(&self, prefix: &str) -> OperationIndex {
         let dormant = &self.backlog.queues.dormant;
-        let oldest = dormant.classes().keys().filter_map(|class| {
-            dormant
-                .members_from(*class, OperationIndex(0))
-                .find(|row| row.subject().starts_with(self.settings.queue_of(prefix)))
-        });
+        let oldest = dormant
+            .with_prefix(self.settings.queue_of(prefix), OperationIndex::MAX)
+            .next();
         let active = self.active_queues(prefix).map(|(_, next)| next);
         bound(
             self.settings,
@@ -118,9 +116,8 @@ impl<'a> UnfinishedOperationsView<'a> {
             .backlog
             .queues
             .dormant
-            .between(OperationIndex(0), through)
+            .with_prefix(self.settings.queue_of(prefix), through)
             .map(|row| (row.subject(), row.next));
-        let dormant = dormant.filter(move |(subject, _)| subject.starts_with(self.settings.queue_of(prefix)));
         let queues = self
             .active_queues(prefix)
             .filter(move |(_, next)| *next <= through)

@@ -6,8 +6,10 @@ mod row;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 
 use hashbrown::HashTable;
+use itertools::Itertools as _;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
@@ -51,6 +53,10 @@ pub(crate) struct DormantQueueTable {
     waits: DormantQueueIndex,
     /// The queues whose postponements have ended, by the log times of those ends.
     overdue: DormantQueueIndex,
+    /// For each prefix with a rule of expiry, its queues by their next operations.
+    by_prefix: BTreeMap<Box<str>, DormantQueueIndex>,
+    /// The queues whose depths are not tracked.
+    untracked: BTreeSet<DormantQueueSlot>,
     errors: SharedQueueErrors,
     /// The queues that differ from their rows after the latest round.
     changed: BTreeSet<DormantQueueSlot>,
@@ -97,6 +103,45 @@ impl DormantQueueTable {
             self.members_from(*class, first)
                 .take_while(move |row| row.next <= last)
         })
+    }
+
+    /// Keeps an index of the queues with this prefix from now on. Only the first call for a prefix visits the table.
+    pub(crate) fn index_prefix(&mut self, prefix: &str) {
+        if self.by_prefix.contains_key(prefix) {
+            return;
+        }
+        let mut index = DormantQueueIndex::default();
+        for (at, row) in &self.rows {
+            if row.subject().starts_with(prefix) {
+                index.insert(row.next.0, DormantQueueSlot::new(at));
+            }
+        }
+        self.by_prefix.insert(prefix.into(), index);
+    }
+
+    /// The queues with this prefix whose next operation is at most `last`, in the order of those. Unless the prefix
+    /// [has an index](Self::index_prefix), the search also visits the queues outside it.
+    pub(crate) fn with_prefix(
+        &self,
+        prefix: &str,
+        last: OperationIndex,
+    ) -> impl Iterator<Item = &DormantQueue> {
+        let indexes = match self.by_prefix.get(prefix) {
+            Some(index) => vec![index],
+            None => self.classes.values().map(|members| &members.by_next).collect(),
+        };
+        indexes
+            .into_iter()
+            .map(move |index| index.slots_from(0).map(move |slot| &self.rows[slot.get()]))
+            .kmerge_by(|one, other| one.next < other.next)
+            .take_while(move |row| row.next <= last)
+            .filter(move |row| row.subject().starts_with(prefix))
+    }
+
+    /// The subjects of the queues whose depths are not tracked.
+    pub(crate) fn untracked_subjects(&self) -> Vec<Arc<str>> {
+        let rows = self.untracked.iter().map(|slot| &self.rows[slot.get()]);
+        rows.map(|row| Arc::from(row.subject())).collect()
     }
 
     /// Among the queues whose postponements have ended, the one that has been due longest.
@@ -222,6 +267,14 @@ impl DormantQueueTable {
         if let Some(since) = row.overdue_since() {
             self.overdue.insert(since, slot);
         }
+        if !row.is_depth_tracked {
+            self.untracked.insert(slot);
+        }
+        for (prefix, index) in &mut self.by_prefix {
+            if row.subject().starts_with(&**prefix) {
+                index.insert(row.next.0, slot);
+            }
+        }
         if let ActiveDeliveryQueueState::Waiting { until } = row.state {
             self.waits.insert(until.0, slot);
         }
@@ -238,6 +291,12 @@ impl DormantQueueTable {
         }
         if let Some(since) = row.overdue_since() {
             self.overdue.remove(since, slot);
+        }
+        self.untracked.remove(&slot);
+        for (prefix, index) in &mut self.by_prefix {
+            if row.subject().starts_with(&**prefix) {
+                index.remove(row.next.0, slot);
+            }
         }
         if let ActiveDeliveryQueueState::Waiting { until } = row.state {
             self.waits.remove(until.0, slot);

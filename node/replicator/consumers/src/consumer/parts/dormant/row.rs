@@ -84,7 +84,7 @@ pub(crate) struct DormantQueue {
     wait_cause: QueueWaitCause,
     pub(super) depth: i64,
     is_depth_partial: bool,
-    pub(crate) is_depth_tracked: bool,
+    pub(super) is_depth_tracked: bool,
     pub(crate) is_unserved: bool,
 }
 
@@ -192,7 +192,7 @@ impl DormantQueue {
         self.long_wait_until.filter(|_| is_overdue).map(NonZeroU64::get)
     }
 
-    pub(super) fn class(&self) -> DormantQueueClass {
+    pub(crate) fn class(&self) -> DormantQueueClass {
         let lane = match (self.state, self.failures.saturating_add(self.postponements)) {
             (ActiveDeliveryQueueState::Parked, _) => DormantQueueLane::Parked,
             (ActiveDeliveryQueueState::Waiting { .. }, _) => DormantQueueLane::Waiting,
