@@ -48,6 +48,7 @@ pub const NAME: &str = "c";
 const LIMITS: ConsumerLimits = ConsumerLimits {
     pool_size: 8,
     round_part_bytes: 64,
+    step_rows: 16,
     queues_max: 4,
     cache_bytes: 16 << 10,
 };

@@ -95,6 +95,8 @@ pub struct ConsumerLimits {
     pub pool_size: usize,
     /// A round continues in another checkpoint after this many bytes.
     pub round_part_bytes: usize,
+    /// A retry of all queues, or an erasure, visits this many dormant queues in one step.
+    pub step_rows: usize,
     /// The memory, by [`weight`], for the operations that a consumer has read and not leased yet. Up to eight consumers with workers get
     /// this much each. If there are more, they share eight times this much. If there are fewer, a backlog of many
     /// subjects may use the rest.
@@ -107,6 +109,7 @@ impl Default for ConsumerLimits {
             queues_max: 10_000,
             pool_size: 0,
             round_part_bytes: 512 << 10,
+            step_rows: 16_384,
             cache_bytes: 8 << 20,
         }
     }

@@ -24,6 +24,7 @@ use crate::settings::ValidatedConsumerSettings;
 use crate::stored::StoredConsumer;
 use crate::{AT_ONCE, ConsumerContext};
 use handlers::acks::AckHandler;
+use handlers::commands::ConsumerQueueCommandHandler;
 use handlers::deployment::ConsumerWorkerRolloutHandler;
 use handlers::dispatch::LeaseDispatcher;
 use handlers::erasure::ConsumerErasureHandler;
@@ -32,6 +33,7 @@ use handlers::pool::QueuePoolHandler;
 use handlers::refill::ConsumerQueueRefillHandler;
 use handlers::scan::ConsumerLogScanHandler;
 use parts::backlog::{CacheFullPolicy, DeliveryBacklog};
+use parts::bulk::{BulkQueueChange, PendingBulkChanges};
 use parts::checkpoints::ConsumerCheckpointTracker;
 use parts::erasures::ConsumerErasureState;
 use parts::exclusions::WorkerSubjectExclusions;
@@ -71,6 +73,7 @@ pub(crate) struct Consumer {
     reservations: LastAttemptWorkerReservations,
     updates: PendingSettingsUpdates,
     erasures: ConsumerErasureState,
+    bulk: PendingBulkChanges,
     checkpoints: ConsumerCheckpointTracker,
     schedule: ConsumerWakeupSchedule,
 }
@@ -105,6 +108,7 @@ impl Consumer {
             reservations: LastAttemptWorkerReservations::default(),
             updates: PendingSettingsUpdates::default(),
             erasures: ConsumerErasureState::new(context.last_erasure),
+            bulk: PendingBulkChanges::default(),
             checkpoints: ConsumerCheckpointTracker::new(now),
             schedule: ConsumerWakeupSchedule::new(),
         }
@@ -189,6 +193,11 @@ impl Consumer {
         self.erasures.has_applied_all(context)
     }
 
+    /// Whether a command waits for a further step or checkpoint.
+    pub(crate) fn has_unstored_command(&self) -> bool {
+        self.checkpoints.has_command() || self.bulk.has_command()
+    }
+
     fn gives_leases(&self) -> bool {
         !self.checkpoints.is_held()
             && !self.settings.is_paused
@@ -261,12 +270,41 @@ impl Consumer {
             ConsumerReadPurpose::RefillAll => {
                 ConsumerQueueRefillHandler::of(self).refilled_all(read.from, found);
             }
-            ConsumerReadPurpose::Erasures => ConsumerErasureHandler::of(self).read_completed(now, found),
+            ConsumerReadPurpose::Erasures => {
+                ConsumerErasureHandler::of(self).read_completed(now, found, context);
+            }
             ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {
                 self.pending
                     .read_completed(*number, read, &found, &mut self.backlog);
             }
             ConsumerReadPurpose::Subject(_) => unreachable!("the epoch passes it to its viewer"),
+        }
+    }
+
+    /// Applies the next step of a bulk change, if that is due. For a retry, it returns the command, and the number of changed queues.
+    pub(crate) fn continue_bulk_change(
+        &mut self,
+        now: MonotonicTime,
+        context: &ConsumerContext,
+    ) -> Option<(u64, u32)> {
+        let step = self
+            .bulk
+            .take_step(now, &mut self.backlog.queues, context.limits.step_rows)?;
+        self.schedule.wake();
+        match step.change {
+            BulkQueueChange::Retry(command, request) => {
+                let queues =
+                    ConsumerQueueCommandHandler::of(self).retry_among(now, command, &request, &step.subjects);
+                Some((command, queues))
+            }
+            BulkQueueChange::Erasures(through, erasures) => {
+                let mut handler = ConsumerErasureHandler::of(self);
+                handler.apply_among(now, &erasures, &step.subjects);
+                if step.is_last {
+                    handler.mark_applied(through);
+                }
+                None
+            }
         }
     }
 
@@ -338,6 +376,7 @@ impl Consumer {
             .chain(self.reads.deadlines())
             .chain(self.backlog.gap().map(|gap| gap.retry_at))
             .chain(next_token)
+            .chain(self.bulk.deadline())
             .chain(of_pool.into_iter().flatten())
             .chain(admissions);
         self.schedule.sleep(now, times);

@@ -242,8 +242,9 @@ impl ConsumerLeaderEpochState {
             }
             Request::Retry(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let queues = ConsumerQueueCommandHandler::of(consumer).retry(now, command?, request)?;
-                self.queues_changed(queues, Response::Retry(v1::RetryQueuesResponse { queues }))
+                let mut handler = ConsumerQueueCommandHandler::of(consumer);
+                let queues = handler.retry(now, command?, request, context)?;
+                self.queues_retried(queues)
             }
             Request::Drop(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
@@ -293,6 +294,15 @@ impl ConsumerLeaderEpochState {
             self.last_command += 1;
         }
         ConsumerCallContinuation::AwaitCommit(Box::new(response))
+    }
+
+    /// Ends a retry. Without a number of queues, it is a bulk change, whose steps add their queues to the response.
+    fn queues_retried(&mut self, queues: Option<u32>) -> ConsumerCallContinuation {
+        if queues != Some(0) {
+            self.last_command += 1;
+        }
+        let queues = queues.unwrap_or(0);
+        ConsumerCallContinuation::AwaitCommit(Box::new(Response::Retry(v1::RetryQueuesResponse { queues })))
     }
 
     /// Changes the settings of a consumer. That is a command only if they differ afterwards.

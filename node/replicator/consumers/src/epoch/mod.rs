@@ -285,6 +285,9 @@ impl ConsumerLeaderEpochState {
             }
         }
         self.poll_expiry(now, commit, context);
+        if self.is_serving() {
+            self.continue_bulk_changes(now, context);
+        }
         let budgets = self.budgets(context);
         self.count_pool(context);
         for consumer in self.consumers.values_mut() {
@@ -316,6 +319,21 @@ impl ConsumerLeaderEpochState {
             .pop_front_if(|held| held.command <= response_through)
         {
             context.respond(held.id, held.response);
+        }
+    }
+
+    fn continue_bulk_changes(&mut self, now: MonotonicTime, context: &ConsumerContext) {
+        for consumer in self.consumers.values_mut() {
+            // The response to a command is the first that waits for it.
+            if let Some((command, queues)) = consumer.continue_bulk_change(now, context)
+                && let Some(held) = self
+                    .deferred_responses
+                    .iter_mut()
+                    .find(|held| held.command == command)
+                && let Ok(Response::Retry(response)) = &mut held.response
+            {
+                response.queues += queues;
+            }
         }
     }
 
@@ -416,10 +434,7 @@ impl ConsumerLeaderEpochState {
         if changes.0.is_empty() && !is_last {
             return;
         }
-        let has_all_commands = !self
-            .consumers
-            .values()
-            .any(|consumer| consumer.checkpoints().has_command());
+        let has_all_commands = !self.consumers.values().any(Consumer::has_unstored_command);
         self.in_flight = Some(if has_all_commands {
             self.last_command
         } else {

@@ -1,6 +1,7 @@
 //! Small examples of the core's behavior toward clients, and tests of its cost. `tests/simulation` tests it with random faults.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod bulk;
 mod checkpoints;
 mod commands;
 mod cost;

@@ -11,11 +11,15 @@ use raftlog_proto::v1::{self, ConsumerStall, LeaseAction};
 use crate::rig::{ConsumerFixture, SECOND, ack, defaults};
 
 pub(crate) fn pooled(queues_max: usize, pool_size: usize) -> ConsumerFixture {
-    let mut fixture = ConsumerFixture::new(ConsumerLimits {
+    with_open_pool(ConsumerLimits {
         queues_max,
         pool_size,
         ..ConsumerLimits::default()
-    });
+    })
+}
+
+pub(crate) fn with_open_pool(limits: ConsumerLimits) -> ConsumerFixture {
+    let mut fixture = ConsumerFixture::new(limits);
     fixture.gate = FeatureGate::Open;
     fixture.fail_over();
     fixture.declare(defaults()).unwrap();

@@ -15,6 +15,7 @@ use raftlog_consumers::{
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
@@ -56,6 +57,7 @@ pub(crate) struct ConsumerFixture {
     pub(crate) data: Bytes,
     pub(crate) log: Vec<LoggedOperation>,
     by_subject: BTreeMap<String, Vec<u64>>,
+    erasures: Vec<ErasureSelection>,
     /// The oldest operation that is kept.
     pub(crate) first: u64,
     table: ReplicatedKvTable,
@@ -165,6 +167,7 @@ impl ConsumerFixture {
             data: Bytes::from_static(b"data"),
             log: Vec::new(),
             by_subject: BTreeMap::new(),
+            erasures: Vec::new(),
             first: 1,
             table: ReplicatedKvTable::default(),
             commits: true,
@@ -203,6 +206,22 @@ impl ConsumerFixture {
             });
         }
         self.settle();
+    }
+
+    /// Commits an erasure. Reads omit its operations from then on.
+    pub(crate) fn erase(&mut self, erasure: ErasureSelection) {
+        let data = std::mem::replace(&mut self.data, erasure.encode().1);
+        self.erasures.push(erasure);
+        self.core.erasure_committed(self.commit() + 1);
+        self.append(ERASE_SUBJECT);
+        self.data = data;
+    }
+
+    fn is_erased(&self, operation: &LoggedOperation) -> bool {
+        let index = OperationIndex(operation.index);
+        self.erasures
+            .iter()
+            .any(|it| it.selects(index, &operation.subject))
     }
 
     fn commit(&self) -> OperationIndex {
@@ -325,7 +344,7 @@ impl ConsumerFixture {
         let selected = indexes
             .take_while(|index| *index <= to.0)
             .map(|index| &self.log[usize::try_from(index).unwrap() - 1])
-            .filter(|operation| self.expiry.keeps(operation))
+            .filter(|operation| self.expiry.keeps(operation) && !self.is_erased(operation))
             .filter(|operation| read.selection.matches(&operation.subject));
         if let ConsumerReadPurpose::Count(_) = read.purpose {
             return Some(ConsumerReadResult::Count(selected.count() as u64));

@@ -16,14 +16,15 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::api::{ConsumerRejection, require};
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::bulk::{BulkQueueChange, PendingBulkChanges};
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
-use crate::filter;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use crate::{ConsumerContext, filter};
 
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
@@ -35,6 +36,7 @@ pub(crate) struct ConsumerQueueCommandHandler<'a> {
     pending: &'a mut ConsumerBacklogCounter,
     fairness: &'a mut DispatchFairness,
     exclusions: &'a mut WorkerSubjectExclusions,
+    bulk: &'a mut PendingBulkChanges,
     checkpoints: &'a mut ConsumerCheckpointTracker,
     schedule: &'a mut ConsumerWakeupSchedule,
 }
@@ -48,19 +50,21 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             pending: &mut consumer.pending,
             fairness: &mut consumer.fairness,
             exclusions: &mut consumer.exclusions,
+            bulk: &mut consumer.bulk,
             checkpoints: &mut consumer.checkpoints,
             schedule: &mut consumer.schedule,
         }
     }
 
     /// Makes the selected queues that have failed ready again, and clears their failures. With `force`, it also ends the running leases
-    /// of the selected queues. Returns the number of queues that have changed.
+    /// of the selected queues. Returns the number of queues that have changed, or `None` if the retry has become a bulk change.
     pub(crate) fn retry(
         &mut self,
         now: MonotonicTime,
         command: u64,
         request: &v1::RetryQueuesRequest,
-    ) -> Result<u32, ConsumerRejection> {
+        context: &ConsumerContext,
+    ) -> Result<Option<u32>, ConsumerRejection> {
         require(
             request.all == request.subjects.is_empty(),
             "give either subjects or all",
@@ -69,17 +73,15 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             request.subjects.len() <= SELECTED_MAX,
             "give at most 10,000 subjects, or all",
         )?;
+        if request.all && self.backlog.queues.dormant.len() > context.limits.step_rows {
+            self.bulk
+                .push(BulkQueueChange::Retry(command, Arc::new(request.clone())));
+            self.schedule.wake();
+            return Ok(None);
+        }
         let subjects: BTreeSet<_> = request.subjects.iter().map(String::as_str).collect();
         let waits = |subject: &str, queue: &OpenQueue| {
-            let has_failed = match queue.state {
-                ActiveDeliveryQueueState::Parked | ActiveDeliveryQueueState::Waiting { .. } => true,
-                ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Scheduled { .. } => {
-                    queue.is_retry()
-                }
-                ActiveDeliveryQueueState::Leased { .. } => request.force,
-                ActiveDeliveryQueueState::Held { .. } => false,
-            };
-            has_failed && (request.all || subjects.contains(subject))
+            is_retriable(queue, request) && (request.all || subjects.contains(subject))
         };
         let queues = &self.backlog.queues;
         let selected = if request.all {
@@ -87,12 +89,33 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
         } else {
             queues.select_with(subjects.iter().filter_map(|it| queues.dormant.get(it)), waits)
         };
+        Ok(Some(self.retry_selected(now, command, &selected)))
+    }
+
+    /// Applies a retry of all queues to those of one step. Returns the number of queues that have changed.
+    pub(crate) fn retry_among(
+        &mut self,
+        now: MonotonicTime,
+        command: u64,
+        request: &v1::RetryQueuesRequest,
+        subjects: &[Arc<str>],
+    ) -> u32 {
+        let selected = self
+            .backlog
+            .queues
+            .select_among(subjects, |_, queue| is_retriable(queue, request));
+        // Only a checkpoint after the last step commits the command, even if that step changes nothing.
+        self.checkpoints.note_command();
+        self.retry_selected(now, command, &selected)
+    }
+
+    fn retry_selected(&mut self, now: MonotonicTime, command: u64, selected: &[Arc<str>]) -> u32 {
         self.fairness.account_retries(now, self.backlog);
-        for subject in &selected {
+        for subject in selected {
             self.hold_queue(command, subject);
             self.backlog.queues.edit(subject, OpenQueue::clear_failures);
         }
-        Ok(self.record_queue_command(now, &selected))
+        self.record_queue_command(now, selected)
     }
 
     /// Counts the next operation of a failing queue as done if it has one of these indexes. If the members no longer keep that operation,
@@ -264,6 +287,17 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
         // Only an active consumer refills its queues, and they have to find their next operations even if there is no worker.
         self.schedule.activate(now, self.backlog);
         u32::try_from(subjects.len()).unwrap_or(u32::MAX)
+    }
+}
+
+fn is_retriable(queue: &OpenQueue, request: &v1::RetryQueuesRequest) -> bool {
+    match queue.state {
+        ActiveDeliveryQueueState::Parked | ActiveDeliveryQueueState::Waiting { .. } => true,
+        ActiveDeliveryQueueState::Ready { .. } | ActiveDeliveryQueueState::Scheduled { .. } => {
+            queue.is_retry()
+        }
+        ActiveDeliveryQueueState::Leased { .. } => request.force,
+        ActiveDeliveryQueueState::Held { .. } => false,
     }
 }
 

@@ -15,6 +15,7 @@ use raftlog_time::MonotonicTime;
 
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::bulk::{BulkQueueChange, PendingBulkChanges};
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
 use crate::consumer::parts::erasures::ConsumerErasureState;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
@@ -31,6 +32,7 @@ pub(crate) struct ConsumerErasureHandler<'a> {
     reads: &'a mut ConsumerReadState,
     pending: &'a mut ConsumerBacklogCounter,
     erasures: &'a mut ConsumerErasureState,
+    bulk: &'a mut PendingBulkChanges,
     checkpoints: &'a mut ConsumerCheckpointTracker,
     schedule: &'a mut ConsumerWakeupSchedule,
 }
@@ -43,6 +45,7 @@ impl<'a> ConsumerErasureHandler<'a> {
             reads: &mut consumer.reads,
             pending: &mut consumer.pending,
             erasures: &mut consumer.erasures,
+            bulk: &mut consumer.bulk,
             checkpoints: &mut consumer.checkpoints,
             schedule: &mut consumer.schedule,
         }
@@ -63,59 +66,92 @@ impl<'a> ConsumerErasureHandler<'a> {
     }
 
     pub(crate) fn begin_read(&mut self, context: &mut ConsumerContext) {
-        if !self.erasures.has_applied_all(context) {
+        if !self.erasures.has_applied_all(context) && !self.bulk.has_erasures() {
             self.reads
                 .begin_erasures(self.erasures.applied_through() + 1, context);
         }
     }
 
-    pub(crate) fn read_completed(&mut self, now: MonotonicTime, found: ConsumerReadResult) {
+    pub(crate) fn read_completed(
+        &mut self,
+        now: MonotonicTime,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
         self.reads.end_erasures();
         match found {
             ConsumerReadResult::Operations { operations, through } => {
-                for erasure in operations
+                let erasures: Vec<_> = operations
                     .iter()
                     .filter_map(|it| ErasureSelection::decode(OperationIndex(it.index), &it.data))
-                {
-                    let dormant = self.dormant_candidates(&erasure);
-                    self.forget_depths(&erasure, &dormant);
-                    self.apply_erasure(now, &erasure, &dormant);
-                    self.clear_errors_of_batches(&erasure, &dormant);
+                    .collect();
+                let is_large = self.backlog.queues.dormant.len() > context.limits.step_rows;
+                if is_large && !erasures.iter().all(has_only_subjects) {
+                    self.bulk
+                        .push(BulkQueueChange::Erasures(through, erasures.into()));
+                    return;
                 }
-                self.erasures.mark_applied(through);
+                for erasure in &erasures {
+                    let candidates = self.candidates(erasure);
+                    self.apply(now, erasure, &candidates);
+                }
+                self.mark_applied(through);
             }
-            ConsumerReadResult::Gone { first } => self.erasures.mark_applied(first - 1),
+            ConsumerReadResult::Gone { first } => self.mark_applied(first - 1),
             ConsumerReadResult::Count(_)
             | ConsumerReadResult::Due { .. }
             | ConsumerReadResult::Damaged
-            | ConsumerReadResult::Failed => return,
+            | ConsumerReadResult::Failed => {}
         }
+    }
+
+    pub(crate) fn mark_applied(&mut self, through: OperationIndex) {
+        self.erasures.mark_applied(through);
         self.checkpoints.note_worker_changes();
     }
 
-    /// The subjects whose dormant queues an erasure may concern.
-    fn dormant_candidates(&self, erasure: &ErasureSelection) -> Vec<Arc<str>> {
-        if erasure.prefixes.is_empty() && erasure.indexes.is_empty() {
-            return erasure
-                .subjects
-                .iter()
-                .map(|subject| Arc::from(&**subject))
-                .collect();
+    /// The subjects of the active queues, and of the dormant ones that an erasure may concern.
+    fn candidates(&self, erasure: &ErasureSelection) -> Vec<Arc<str>> {
+        let queues = &self.backlog.queues;
+        let mut subjects = queues.select(|_, _| true);
+        if has_only_subjects(erasure) {
+            let rows = erasure.subjects.iter().filter_map(|it| queues.dormant.get(it));
+            subjects.extend(rows.map(|row| Arc::from(row.subject())));
+        } else {
+            subjects
+                .extend(queues.select_dormant(|row| may_concern(erasure, row.subject(), row.next, row.last)));
         }
-        self.backlog
-            .queues
-            .select_dormant(|row| may_concern(erasure, row.subject(), row.next, row.last))
+        subjects
     }
 
-    /// The queues that meet a condition, among the active ones and these dormant ones.
-    fn select(&self, dormant: &[Arc<str>], condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
-        let queues = &self.backlog.queues;
-        queues.select_with(dormant.iter().filter_map(|it| queues.dormant.get(it)), condition)
+    /// Applies erasures to the queues of one step.
+    pub(crate) fn apply_among(
+        &mut self,
+        now: MonotonicTime,
+        erasures: &[ErasureSelection],
+        subjects: &[Arc<str>],
+    ) {
+        for erasure in erasures {
+            let is_candidate = |subject: &&Arc<str>| {
+                let row = self.backlog.queues.dormant.get(subject);
+                row.is_none_or(|row| may_concern(erasure, subject, row.next, row.last))
+            };
+            let candidates: Vec<_> = subjects.iter().filter(is_candidate).cloned().collect();
+            if !candidates.is_empty() {
+                self.apply(now, erasure, &candidates);
+            }
+        }
+    }
+
+    fn apply(&mut self, now: MonotonicTime, erasure: &ErasureSelection, candidates: &[Arc<str>]) {
+        self.forget_depths(erasure, candidates);
+        self.clear_failures(now, erasure, candidates);
+        self.clear_errors_of_batches(erasure, candidates);
     }
 
     /// Has the queues that may have lost operations counted again.
-    fn forget_depths(&mut self, erasure: &ErasureSelection, dormant: &[Arc<str>]) {
-        for subject in self.select(dormant, |subject, queue| {
+    fn forget_depths(&mut self, erasure: &ErasureSelection, candidates: &[Arc<str>]) {
+        for subject in self.backlog.queues.select_among(candidates, |subject, queue| {
             may_concern(erasure, subject, queue.next, queue.last)
         }) {
             self.backlog
@@ -125,7 +161,7 @@ impl<'a> ConsumerErasureHandler<'a> {
         self.pending.tracked_depths_changed();
     }
 
-    fn apply_erasure(&mut self, now: MonotonicTime, erasure: &ErasureSelection, dormant: &[Arc<str>]) {
+    fn clear_failures(&mut self, now: MonotonicTime, erasure: &ErasureSelection, candidates: &[Arc<str>]) {
         let order = self.settings.order;
         let concerns_filter = self.may_match(erasure);
         let concerns = |subject: &str, queue: &OpenQueue| {
@@ -142,7 +178,7 @@ impl<'a> ConsumerErasureHandler<'a> {
             let mut seen = leased.map(|(index, _)| *index).chain([first]);
             is_named || seen.any(|index| erasure.has_index_in(index, index))
         };
-        for subject in self.select(dormant, concerns) {
+        for subject in self.backlog.queues.select_among(candidates, concerns) {
             let ready = self.backlog.queues.next_turn();
             self.backlog.queues.edit(&subject, |queue| {
                 queue.error.clear();
@@ -199,11 +235,11 @@ impl<'a> ConsumerErasureHandler<'a> {
     }
 
     /// An error may quote any operation of a lease that has ended, and not only the first. The queue keeps its failures.
-    fn clear_errors_of_batches(&mut self, erasure: &ErasureSelection, dormant: &[Arc<str>]) {
+    fn clear_errors_of_batches(&mut self, erasure: &ErasureSelection, candidates: &[Arc<str>]) {
         let may_quote = |_: &str, queue: &OpenQueue| {
             !queue.error.is_empty() && erasure.has_index_in(queue.next, queue.leased_through)
         };
-        for subject in self.select(dormant, may_quote) {
+        for subject in self.backlog.queues.select_among(candidates, may_quote) {
             self.backlog.queues.edit(&subject, |queue| queue.error.clear());
         }
     }
@@ -235,6 +271,10 @@ impl<'a> ConsumerErasureHandler<'a> {
             }
         }
     }
+}
+
+fn has_only_subjects(erasure: &ErasureSelection) -> bool {
+    erasure.prefixes.is_empty() && erasure.indexes.is_empty()
 }
 
 /// Whether an erasure may concern the queue of a subject that has operations from `next` to `last`.

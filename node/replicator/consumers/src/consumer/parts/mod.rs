@@ -1,6 +1,7 @@
 //! The state of a consumer. A part knows neither the consumer nor a handler: it gets the other parts that it needs as arguments.
 
 pub(super) mod backlog;
+pub(super) mod bulk;
 pub(super) mod checkpoints;
 pub(super) mod dormant;
 pub(super) mod erasures;

@@ -3,6 +3,7 @@
 
 mod index;
 mod row;
+mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -20,6 +21,7 @@ use crate::stored::StoredQueueRow;
 use index::{DormantQueueIndex, DormantQueueSlot};
 use row::SharedQueueErrors;
 pub(crate) use row::{DormantQueue, DormantQueueClass, DormantQueueLane};
+use walk::DormantQueueWalk;
 
 /// One poll ends at most this many waits.
 const ENDED_WAITS_MAX: usize = 4_096;
@@ -61,11 +63,16 @@ pub(crate) struct DormantQueueTable {
     /// The queues that differ from their rows after the latest round.
     changed: BTreeSet<DormantQueueSlot>,
     outdated: OutdatedDormantRows,
+    walk: DormantQueueWalk,
 }
 
 impl DormantQueueTable {
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
     }
 
     pub(crate) fn get(&self, subject: &str) -> Option<&DormantQueue> {
@@ -194,6 +201,7 @@ impl DormantQueueTable {
             .remove();
         self.unlink(slot);
         self.changed.remove(&slot);
+        self.walk.note_removal(slot, subject);
         let row = self.rows.remove(slot.get());
         let queue = row.to_open();
         self.note_outdated(subject, row.next);

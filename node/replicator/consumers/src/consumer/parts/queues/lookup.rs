@@ -57,6 +57,17 @@ impl ActiveDeliveryQueueTable {
         selected
     }
 
+    /// Like [`Self::select`], among the open queues with these subjects.
+    pub(crate) fn select_among(
+        &self,
+        subjects: &[Arc<str>],
+        condition: impl Fn(&str, &OpenQueue) -> bool,
+    ) -> Vec<Arc<str>> {
+        let is_selected =
+            |subject: &&Arc<str>| self.find(subject).is_some_and(|queue| condition(subject, &queue));
+        subjects.iter().filter(is_selected).cloned().collect()
+    }
+
     /// All open queues, in cohorts.
     pub(crate) fn cohorts(&self) -> impl Iterator<Item = QueueCohort<'_>> {
         self.active_cohorts()

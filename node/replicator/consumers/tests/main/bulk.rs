@@ -1,0 +1,91 @@
+//! Retries and erasures in the pool. A large table takes them in steps.
+
+use raftlog_consumers::{ConsumerLimits, Response};
+use raftlog_proto::v1::{self, LeaseAction};
+use raftlog_replicate_log::erasure::ErasureSelection;
+
+use crate::pool::{park_all, with_open_pool};
+use crate::rig::{ConsumerFixture, SECOND};
+
+/// The subjects `a/N` have the odd indexes up to 60, and `b/N` the even ones.
+fn with_parked(step_rows: usize) -> ConsumerFixture {
+    let mut fixture = with_open_pool(ConsumerLimits {
+        queues_max: 10,
+        pool_size: 100,
+        step_rows,
+        ..ConsumerLimits::default()
+    });
+    for number in 0..30 {
+        fixture.append(&format!("a/{number} b/{number}"));
+    }
+    assert_eq!(park_all(&mut fixture), 60);
+    fixture.wait(SECOND);
+    fixture
+}
+
+#[test]
+fn retry_of_all_takes_steps_and_responds_when_the_last_is_stored() {
+    let mut fixture = with_parked(2);
+    let first = fixture.send(fixture.retry_request(&[]));
+    let second = fixture.send(fixture.retry_request(&[]));
+    fixture.wait(SECOND / 5);
+    assert!(fixture.stored().unwrap().rows.values().any(|row| row.is_parked));
+    assert!(fixture.responses.is_empty());
+    fixture.append("healthy");
+    let lease = fixture.lease(1, "healthy:61");
+    assert!(fixture.end(&lease, LeaseAction::Ack));
+    for (call, queues) in [(first, 60), (second, 0)] {
+        let expected = Response::Retry(v1::RetryQueuesResponse { queues });
+        assert_eq!(fixture.await_response(call), Ok(expected));
+        assert!(fixture.stored().unwrap().rows.values().all(|row| !row.is_parked));
+    }
+    assert_eq!(park_all(&mut fixture), 60);
+}
+
+#[test]
+fn erasure_counts_as_applied_after_its_last_step_also_under_the_next_leader() {
+    for (step_rows, applied_early) in [(100, 61), (2, 0)] {
+        let mut fixture = with_parked(step_rows);
+        fixture.erase(ErasureSelection {
+            subjects: ["b/20".to_owned()].into(),
+            prefixes: ["a/".to_owned()].into(),
+            indexes: [60].into(),
+            from: 1,
+            through: 60,
+            before: None,
+        });
+        fixture.wait(SECOND / 5);
+        assert_eq!(fixture.stored().unwrap().erasure.0, applied_early);
+        fixture.fail_over();
+        fixture.wait(2 * SECOND);
+        let stored = fixture.stored().unwrap();
+        assert_eq!(stored.erasure.0, 61);
+        let with_error = stored.rows.iter().filter(|(_, row)| !row.error.is_empty());
+        for (subject, row) in with_error {
+            assert!(
+                subject.starts_with("b/") && ![42, 60].contains(&row.next.0),
+                "{subject}"
+            );
+        }
+        assert_eq!(fixture.pull(9, 9), []);
+        let status = fixture.status();
+        assert_eq!((status.parked, status.pending), (28, Some(28)));
+    }
+}
+
+#[test]
+fn erasure_reaches_queues_that_become_active_between_its_steps() {
+    let mut fixture = with_parked(2);
+    fixture.erase(ErasureSelection {
+        indexes: [50].into(),
+        from: 1,
+        through: 60,
+        ..ErasureSelection::default()
+    });
+    // The two queues that are left fit into the share, so they become active.
+    let others: Vec<_> = (1..=60).filter(|index| ![49, 50].contains(index)).collect();
+    assert_eq!(fixture.affected(fixture.drop_request(&others)), 58);
+    fixture.wait(2 * SECOND);
+    let rows = fixture.stored().unwrap().rows;
+    assert!(rows.values().map(|row| row.next.0).eq([49]), "{rows:?}");
+}
