@@ -33,3 +33,5 @@ pub const BEFORE_START: &str = "raftlog-before-start";
 pub const REJECTS_ERASURE: &str = "raftlog-refuses-erasure";
 /// Metadata of the response to `ReplicateLog`, once for each flag of the replicator that is set and needs feature level 6.
 pub const GATED_FLAG: &str = "raftlog-gated-flag";
+/// Metadata of the response to `ReplicateLog`, in decimal digits: the size of the pool of open queues for which the replicator has room.
+pub const AFFORDABLE_POOL_SIZE: &str = "raftlog-affordable-pool-size";

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaMessage;
+use raftlog_consumers::affordable_pool_size;
+use raftlog_process::memory;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
@@ -16,6 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::driver::leader_commit::SharedCommitIndex;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
+use crate::pool_capacity::QueuePoolCapacity;
 use crate::telemetry::timings::NodeLatencyStats;
 use raftlog_core::{
     CommittedConsumerTable, CommittedProposal, CompletedSnapshot, LeaderTransferError,
@@ -125,6 +128,7 @@ pub(crate) struct NodeCoreHandle {
     leader_commit: SharedCommitIndex,
     volume: VolumeMonitor,
     timings: NodeLatencyStats,
+    pool_capacity: QueuePoolCapacity,
     gated_replicator_flags: watch::Sender<Vec<String>>,
 }
 
@@ -134,14 +138,20 @@ impl NodeCoreHandle {
         published: watch::Receiver<Arc<NodeCoreStatus>>,
         volume: VolumeMonitor,
     ) -> Self {
+        let pool_size = affordable_pool_size(memory::limit(), volume.space().bytes);
         Self {
             commands,
             published,
             leader_commit: SharedCommitIndex::default(),
             volume,
             timings: NodeLatencyStats::default(),
+            pool_capacity: QueuePoolCapacity::new(pool_size),
             gated_replicator_flags: watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn pool_capacity(&self) -> &QueuePoolCapacity {
+        &self.pool_capacity
     }
 
     pub(crate) fn timings(&self) -> &NodeLatencyStats {

@@ -11,6 +11,7 @@
 //! - `grpc` serves clients and other members, `peers` sends to the other members, and `replicator` feeds this node's replicator.
 //! - `http2` has the connections on which calls arrive.
 //! - `relay` serves reads from the replicator, and `http_api` gives the same services to the HTTP API.
+//! - `pool_capacity` collects how many open queues the members have room for.
 //! - `wire` converts between protobuf messages and the types of the core.
 //! - `telemetry` has log lines, metrics, readiness and `/status`.
 
@@ -27,6 +28,7 @@ mod http2;
 mod http_api;
 mod lifecycle;
 mod peers;
+mod pool_capacity;
 mod recover;
 mod relay;
 mod replicator;

@@ -461,6 +461,7 @@ fn start_engine(
     })?;
     let core = NodeCoreHandle::new(commands, watch, volume.clone());
     let edges = NodeCoreIoHandles {
+        pool_capacity: core.pool_capacity().clone(),
         disk: disk.operations,
         peers: PeerOutbox::new(
             core.clone(),

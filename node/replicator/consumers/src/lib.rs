@@ -68,7 +68,7 @@ pub use expiry::{
 };
 pub use filter::matches;
 use log_clock::LogClock;
-pub use pool::pool_places_per_consumer;
+pub use pool::{affordable_pool_size, pool_places_per_consumer};
 pub use read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
     weight,
@@ -281,6 +281,11 @@ impl ConsumerCore {
                 .epoch
                 .as_ref()
                 .is_some_and(ConsumerLeaderEpochState::is_storing_last_state)
+    }
+
+    /// Changes [`ConsumerLimits::pool_size`]. The queues beyond a lower size stay open.
+    pub fn resize_pool(&mut self, size: usize) {
+        self.context.limits.pool_size = size;
     }
 
     /// Whether calls are served now.

@@ -101,7 +101,7 @@ pub(super) struct ReplicatorFlags {
     pub(super) read_cache_bytes: Option<u64>,
 
     /// Size of the pool of open queues, on which all consumers draw beyond their own shares; one may take four fifths. Needs feature level 6
-    /// [default: 250000, but at most one for each KiB of the container's memory limit, and for each 2 KiB of the volume]
+    /// [default: 250000, but at most one for each KiB of the members' lowest memory limit, and for each 2 KiB of their smallest volume]
     #[arg(long, env = "REPLICATOR_OPEN_QUEUES_MAX", value_name = "N", value_parser = clap::value_parser!(u32).range(..=4_000_000))]
     pub(super) open_queues_max: Option<u32>,
 

@@ -114,7 +114,7 @@ pub(super) async fn run(
             config.data_dir.display()
         )
     })?;
-    let pool_size = super::consumers::pool_size(
+    let pool_size = super::consumers::QueuePoolSize::new(
         config.open_queues_max,
         raftlog_process::memory::limit(),
         volume.space().bytes,

@@ -30,6 +30,7 @@ use crate::driver::responses::RaftResponseStreams;
 use crate::handle::{NodeCoreAppendCommand, NodeCoreCommand};
 use crate::peers::link::OutgoingRaftRequest;
 use crate::peers::outbox::{PeerOutbox, PeerSendOutcome};
+use crate::pool_capacity::QueuePoolCapacity;
 use crate::replicator::copier::HistoryCopyClient;
 use crate::replicator::hashes::OperationHashClient;
 use crate::replicator::subjects::SubjectLookupClient;
@@ -68,6 +69,7 @@ pub(crate) struct NodeCoreIoHandles {
     pub(crate) timings: NodeLatencyStats,
     pub(crate) metrics: NodeMetrics,
     pub(crate) volume: VolumeMonitor,
+    pub(crate) pool_capacity: QueuePoolCapacity,
 }
 
 /// The task's state.
@@ -588,7 +590,8 @@ impl NodeCoreTask {
     }
 
     fn respond(&mut self, envelope: RaftMessageEnvelope, response: AppendEntriesResponse) {
-        let response = wire::append_response_to_wire(envelope, response);
+        let mut response = wire::append_response_to_wire(envelope, response);
+        response.affordable_pool_size = Some(self.io.pool_capacity.of_member());
         // A leader that reads too slowly gets another response after its next heartbeat.
         if !self.responses.send(envelope.to, response) {
             self.io.metrics.responses_dropped.inc();

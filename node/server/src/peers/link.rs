@@ -321,6 +321,10 @@ impl PeerMessageSenderTask {
             .ok()
             .filter(|&from| from == self.peer.id)
             .context("a response of another member or cluster")?;
+        if let Some(size) = response.affordable_pool_size {
+            let is_member = |id| own.configuration.member(id).is_some();
+            self.core.pool_capacity().follower_reported(from, size, is_member);
+        }
         let message = wire::append_response_from_wire(from, own.member_id, response);
         self.responded(backoff);
         self.core.input(NodeInput::Message(message?)).await;

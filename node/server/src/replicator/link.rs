@@ -13,7 +13,7 @@ use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
-use raftlog_replicate_log::relayed::{GATED_FLAG, REJECTS_ERASURE};
+use raftlog_replicate_log::relayed::{AFFORDABLE_POOL_SIZE, GATED_FLAG, REJECTS_ERASURE};
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, FromReplicator, NodeHandshake, OperationResult, PROTOCOL_VERSION, unpack_feed,
 };
@@ -180,6 +180,9 @@ impl ReplicatorConnectionTask {
             .filter_map(|flag| Some(flag.to_str().ok()?.to_owned()))
             .collect();
         self.core.gated_replicator_flags().send_replace(flags);
+        let pool_size = responses.metadata().get(AFFORDABLE_POOL_SIZE);
+        let pool_size = pool_size.and_then(|size| size.to_str().ok()?.parse().ok());
+        self.core.pool_capacity().replicator_reported(pool_size);
         self.metrics.replicator_connects.inc();
         self.connected.send_replace(Some(client));
         self.upstream.open(requires_tls);

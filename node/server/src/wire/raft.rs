@@ -368,6 +368,7 @@ pub(crate) fn append_response_to_wire(
         has_executor: response.has_executor,
         retain_all: response.history_after.is_some(),
         watched: response.is_watched,
+        affordable_pool_size: None,
     }
 }
 

@@ -82,6 +82,17 @@ fn consumer_takes_four_fifths_of_the_pool_and_leaves_the_others_their_shares() {
 }
 
 #[test]
+fn smaller_pool_keeps_its_queues_and_a_larger_one_takes_more() {
+    let mut fixture = pooled(10, 100);
+    append_subjects(&mut fixture, 0..200, 43);
+    for (size, parked) in [(50, 50), (10, 50), (100, 90)] {
+        fixture.core.resize_pool(size);
+        park_all(&mut fixture);
+        assert_eq!(fixture.status().parked, parked);
+    }
+}
+
+#[test]
 fn long_subjects_count_by_their_bytes() {
     let mut fixture = pooled(10, 100);
     append_subjects(&mut fixture, 0..100, 256);

@@ -29,7 +29,7 @@ use super::handle::{OutboundNodeChannels, ReplicatorCoreHandle};
 use events::{ConsumerEventSender, ConsumerTaskEvent, NodeStreamSenders};
 use history::ConsumerHistoryReader;
 use metrics::ConsumerMetrics;
-pub(super) use pool_size::pool_size;
+pub(super) use pool_size::QueuePoolSize;
 use task::ConsumerTask;
 
 /// Maximum number of the node's messages that wait for the task. The largest table is loaded in fewer parts than this.
@@ -62,6 +62,7 @@ pub(super) struct ConsumerRuntime {
     arriving: Arc<Semaphore>,
     last_call: AtomicU64,
     metrics: ConsumerMetrics,
+    pub(super) pool_size: QueuePoolSize,
 }
 
 /// Passes the messages of the node's current stream to the task.
@@ -81,7 +82,7 @@ impl ConsumerRuntime {
         node: NodeNumber,
         handle: ReplicatorCoreHandle,
         reader: Arc<OperationReader>,
-        pool_size: usize,
+        pool_size: QueuePoolSize,
     ) -> (Arc<Self>, ConsumerControlForwarder, impl Future<Output = ()>) {
         let (events, queue) = mpsc::unbounded_channel();
         let metrics = ConsumerMetrics::default();
@@ -104,8 +105,9 @@ impl ConsumerRuntime {
             arriving: Arc::new(Semaphore::new(ARRIVING_CALLS_MAX)),
             last_call: AtomicU64::new(0),
             metrics,
+            pool_size,
         });
-        let task = ConsumerTask::new(node, Arc::clone(&consumers), pool_size);
+        let task = ConsumerTask::new(node, Arc::clone(&consumers));
         (consumers, link, task.run(queue, snapshots))
     }
 

@@ -1,25 +1,37 @@
 //! The size of the pool of open queues.
 
-/// The default, if memory and volume are large enough.
-const PLACES_DEFAULT: u64 = 250_000;
-/// A queue takes up to 300 bytes, so a full pool stays below a third of the memory.
-const MEMORY_BYTES_PER_PLACE: u64 = 1 << 10;
-/// A row of about 100 bytes is in the node's log and in several snapshots, so a full pool stays below a quarter of the volume.
-const VOLUME_BYTES_PER_PLACE: u64 = 2 << 10;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-/// `given` is the value of `--open-queues-max`. `volume_bytes` is 0 if it is unknown.
-pub(in crate::runtime) fn pool_size(
+use raftlog_consumers::affordable_pool_size;
+
+#[derive(Debug)]
+pub(in crate::runtime) struct QueuePoolSize {
+    /// The value of `--open-queues-max`.
     given: Option<u32>,
-    memory_limit: Option<u64>,
-    volume_bytes: u64,
-) -> usize {
-    let by_memory = memory_limit.map(|limit| limit / MEMORY_BYTES_PER_PLACE);
-    let by_volume = (volume_bytes > 0).then_some(volume_bytes / VOLUME_BYTES_PER_PLACE);
-    let affordable = by_memory
-        .into_iter()
-        .chain(by_volume)
-        .fold(PLACES_DEFAULT, u64::min);
-    usize::try_from(given.map_or(affordable, u64::from)).unwrap_or(usize::MAX)
+    /// The size for which this replicator has room.
+    pub(in crate::runtime) affordable: u32,
+    /// The size for which all members have room, as of the node's latest call.
+    of_members: AtomicU32,
+}
+
+impl QueuePoolSize {
+    /// `volume_bytes` is 0 if it is unknown.
+    pub(in crate::runtime) fn new(given: Option<u32>, memory_limit: Option<u64>, volume_bytes: u64) -> Self {
+        Self {
+            given,
+            affordable: affordable_pool_size(memory_limit, volume_bytes),
+            of_members: AtomicU32::new(u32::MAX),
+        }
+    }
+
+    pub(in crate::runtime) fn members_afford(&self, size: u32) {
+        self.of_members.store(size, Ordering::Relaxed);
+    }
+
+    pub(super) fn get(&self) -> usize {
+        let default = self.affordable.min(self.of_members.load(Ordering::Relaxed));
+        self.given.unwrap_or(default) as usize
+    }
 }
 
 #[cfg(test)]
@@ -28,10 +40,17 @@ mod tests {
 
     #[test]
     fn only_the_default_follows_memory_and_volume() {
-        assert_eq!(pool_size(None, None, 0), 250_000);
-        assert_eq!(pool_size(None, Some(256 << 20), 1 << 30), 250_000);
-        assert_eq!(pool_size(None, Some(64 << 20), 1 << 30), 65_536);
-        assert_eq!(pool_size(None, None, 32 << 20), 16_384);
-        assert_eq!(pool_size(Some(1_000_000), Some(64 << 20), 32 << 20), 1_000_000);
+        for (given, memory_limit, volume_bytes, alone, with_members) in [
+            (None, None, 0, 250_000, 20_000),
+            (None, Some(256 << 20), 1 << 30, 250_000, 20_000),
+            (None, Some(64 << 20), 1 << 30, 65_536, 20_000),
+            (None, None, 32 << 20, 16_384, 16_384),
+            (Some(1_000_000), Some(64 << 20), 32 << 20, 1_000_000, 1_000_000),
+        ] {
+            let size = QueuePoolSize::new(given, memory_limit, volume_bytes);
+            assert_eq!(size.get(), alone);
+            size.members_afford(20_000);
+            assert_eq!(size.get(), with_members);
+        }
     }
 }

@@ -54,14 +54,10 @@ pub(super) struct ConsumerTask {
 }
 
 impl ConsumerTask {
-    pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>, pool_size: usize) -> Self {
-        let limits = ConsumerLimits {
-            pool_size,
-            ..ConsumerLimits::default()
-        };
+    pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
         Self {
             node,
-            core: ConsumerCore::new(limits, rand::random()),
+            core: ConsumerCore::new(ConsumerLimits::default(), rand::random()),
             shared,
             stream: None,
             responders: HashMap::new(),
@@ -104,6 +100,7 @@ impl ConsumerTask {
             }
             let now = clock::now();
             let commit = *commit.borrow();
+            self.core.resize_pool(self.shared.pool_size.get());
             self.core.erasure_committed(*erasures.borrow_and_update());
             let cutoffs = Arc::clone(&cutoffs.borrow_and_update());
             self.core.cutoffs_committed(now, &cutoffs);

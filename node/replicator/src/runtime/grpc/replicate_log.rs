@@ -28,7 +28,9 @@ use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
 use raftlog_replicate_log::history_requests::{
     AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
 };
-use raftlog_replicate_log::relayed::{BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED};
+use raftlog_replicate_log::relayed::{
+    AFFORDABLE_POOL_SIZE, BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED,
+};
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator,
     NodeHandshake, ReplicatorProgress, ToReplicator,
@@ -178,6 +180,10 @@ impl Replicator for ReplicatorService {
                 .merge(chunks),
         ));
         response.metadata_mut().insert(ACCEPTS_PACKED_FEED, 1.into());
+        let pool_size = self.shared.consumers.pool_size.affordable;
+        response
+            .metadata_mut()
+            .insert(AFFORDABLE_POOL_SIZE, pool_size.into());
         if let Some(flag) = self.shared.gated_flag {
             response
                 .metadata_mut()
@@ -202,6 +208,9 @@ impl Replicator for ReplicatorService {
             .ok_or_else(|| wire::invalid("the call has no request"))?;
         if call.commit_index > COMMIT_INDEX_MAX {
             return Err(wire::invalid("the commit index is too high"));
+        }
+        if let Some(size) = call.affordable_pool_size {
+            self.shared.consumers.pool_size.members_afford(size);
         }
         let caller = call.caller.unwrap_or_default();
         let commit = OperationIndex(call.commit_index);

@@ -153,6 +153,7 @@ impl ConsumerLeaderFixture {
             caller: Some(caller),
             commit_index: self.log.0.len() as u64,
             request: Some(request),
+            affordable_pool_size: None,
         };
         let mut client = self.client.clone();
         async move { Ok(client.call_consumers(call).await?.into_inner().response.unwrap()) }

@@ -89,11 +89,13 @@ impl ConsumerRouter {
         let before_start = self.before_start(request).await;
         let channel = self.upstream.for_consumers().await;
         let channel = channel.map_err(errors::no_replicator)?;
+        let is_member = |id| published.configuration.member(id).is_some();
         let without_request = v1::ConsumerCall {
             member_id: published.member_id.get(),
             caller: Some(caller),
             commit_index: commit.0,
             request: None,
+            affordable_pool_size: Some(self.node.core.pool_capacity().of_cluster(is_member)),
         };
         // The request is appended as the last field, so that it need not be copied for each attempt.
         let mut message = Vec::with_capacity(without_request.encoded_len() + request.encoded_len());

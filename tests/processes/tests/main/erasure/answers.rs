@@ -440,6 +440,7 @@ impl ErasureVerificationClient {
                     }),
                     commit_index: self.index,
                     request: Some(consumer_call::Request::Queues(queues)),
+                    affordable_pool_size: None,
                 };
                 rpc_or_rejection(self.replicator, name, request).await
             }
