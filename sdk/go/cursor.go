@@ -31,6 +31,7 @@ type logMessage struct {
 	// sinceIndex is 0 unless the replicator has begun at a time.
 	sinceIndex     uint64
 	expiredThrough uint64
+	expiryChecksum uint64
 }
 
 // tokenAfter returns the resume token of an operation from a replicator before version 0.3, which sends one only for each message. Those
@@ -75,6 +76,7 @@ func (c *cursor) readRequest() *raftlogv1.ReadRequest {
 		SubjectPrefixes: s.Prefixes,
 		SkipExpired:     s.SkipExpired,
 		ExpiredThrough:  c.expiredThrough(),
+		ExpiryChecksum:  s.ExpiryChecksum,
 		Limit:           s.Limit,
 		Last:            s.Last,
 		SinceMicros:     s.sinceMicros(),
@@ -91,6 +93,7 @@ func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 		SubjectPrefixes: s.Prefixes,
 		SkipExpired:     s.SkipExpired,
 		ExpiredThrough:  c.expiredThrough(),
+		ExpiryChecksum:  s.ExpiryChecksum,
 	}
 	if s.ResumeToken == "" {
 		request.FromIndex = s.From
@@ -104,6 +107,7 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 	s := &c.rest
 	c.hasBegun = true
 	s.ExpiredThrough = max(s.ExpiredThrough, message.expiredThrough)
+	s.ExpiryChecksum = max(s.ExpiryChecksum, message.expiryChecksum)
 	if s.sinceMicros() != 0 {
 		s.From = max(s.From, message.sinceIndex)
 		s.Since = time.Time{}
@@ -150,5 +154,11 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 		}
 	}
 	c.isComplete = c.isComplete || (s.To != 0 && s.From > s.To)
-	return Batch{Operations: operations, SearchedThrough: c.searchedThrough, ResumeToken: s.ResumeToken, ExpiredThrough: s.ExpiredThrough}, nil
+	return Batch{
+		Operations:      operations,
+		SearchedThrough: c.searchedThrough,
+		ResumeToken:     s.ResumeToken,
+		ExpiredThrough:  s.ExpiredThrough,
+		ExpiryChecksum:  s.ExpiryChecksum,
+	}, nil
 }

@@ -59,6 +59,8 @@ type Selection struct {
 	// ExpiredThrough is for the next page, or a stored ResumeToken. With the value from the earlier [History] or [Batch], the call passes
 	// over only the operations that had expired then.
 	ExpiredThrough uint64
+	// ExpiryChecksum comes from the same [History] or [Batch] as ExpiredThrough.
+	ExpiryChecksum uint64
 
 	// The remaining fields are only for reads.
 
@@ -75,6 +77,8 @@ type History struct {
 	SearchedThrough uint64
 	// ExpiredThrough is 0 unless operations up to this index may be missing, because they have expired.
 	ExpiredThrough uint64
+	// ExpiryChecksum is passed on with ExpiredThrough, so that the next call notices what any rule has expired since.
+	ExpiryChecksum uint64
 }
 
 // A Batch is a part of a read or a watch. It has no operations if it only reports progress.
@@ -86,6 +90,8 @@ type Batch struct {
 	ResumeToken string
 	// ExpiredThrough is as in [History]. After the first batch, it rises only with [Selection.SkipExpired].
 	ExpiredThrough uint64
+	// ExpiryChecksum is as in [History].
+	ExpiryChecksum uint64
 }
 
 // Read returns the selected operations, including all that were acknowledged before the call. If the cluster has dropped some,
@@ -109,6 +115,7 @@ func (c *Client) Read(ctx context.Context, selection Selection) (History, error)
 		}
 		history.SearchedThrough = batch.SearchedThrough
 		history.ExpiredThrough = batch.ExpiredThrough
+		history.ExpiryChecksum = batch.ExpiryChecksum
 	}
 	return history, nil
 }

@@ -277,7 +277,10 @@ func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), 
 			if err != nil {
 				return logMessage{}, err
 			}
-			return logMessage{response.Operations, response.SearchedThrough, response.ResumeToken, response.SinceIndex, response.ExpiredThrough}, nil
+			return logMessage{
+				response.Operations, response.SearchedThrough, response.ResumeToken, response.SinceIndex,
+				response.ExpiredThrough, response.ExpiryChecksum,
+			}, nil
 		}, err
 	}
 	stream, err := log.Read(ctx, r.readRequest())
@@ -303,5 +306,5 @@ func receiveOnce(response *raftlogv1.ReadResponse) func() (logMessage, error) {
 }
 
 func readMessageOf(response *raftlogv1.ReadResponse) logMessage {
-	return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex, response.ExpiredThrough}
+	return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex, response.ExpiredThrough, response.ExpiryChecksum}
 }

@@ -26,6 +26,8 @@ export interface Selection extends Filter {
   skipExpired?: boolean;
   /** To continue an earlier call: its `expiredThrough`. The call passes over only the operations that had expired then. */
   expiredThrough?: number;
+  /** The `expiryChecksum` of the same call. */
+  expiryChecksum?: number;
 }
 
 export interface History {
@@ -34,6 +36,8 @@ export interface History {
   searchedThrough: number;
   /** Present if operations up to this index may be missing, because they have expired. */
   expiredThrough?: number;
+  /** Pass this on with `expiredThrough`, so that the next call notices what any rule has expired since. */
+  expiryChecksum?: number;
 }
 
 export interface FollowOptions {
@@ -56,6 +60,8 @@ export interface Batch {
   resumeToken: string;
   /** As in `History`. With `skipExpired`, later operations may be missing too. */
   expiredThrough?: number;
+  /** As in `History`. */
+  expiryChecksum?: number;
 }
 
 export interface SubjectQuery {
@@ -105,25 +111,32 @@ function toQuery(selection: Selection): Request["query"] {
   return { subject: subjects, prefix: prefixes, from, to, since: isDate ? (since as Date).toISOString() : since?.toString(), last };
 }
 
-/** The expired operations that a call passes over. Version 0.4.0 rejects both parameters, so each is sent only once something has expired. */
+/** The expired operations that a call passes over. Version 0.4.0 rejects the parameters, so each is sent only once something has expired. */
 class ExpiryTracker {
   #through: number;
+  #checksum: number;
   #isSkipping = false;
 
   constructor(private readonly selection: Selection) {
     this.#through = selection.expiredThrough ?? 0;
+    this.#checksum = selection.expiryChecksum ?? 0;
   }
 
   get query(): Request["query"] {
-    return { expired_through: this.#through || undefined, skip_expired: this.#isSkipping || undefined };
+    return {
+      expired_through: this.#through || undefined,
+      expiry_checksum: this.#checksum || undefined,
+      skip_expired: this.#isSkipping || undefined,
+    };
   }
 
-  get result(): { expiredThrough?: number } {
-    return this.#through > 0 ? { expiredThrough: this.#through } : {};
+  get result(): { expiredThrough?: number; expiryChecksum?: number } {
+    return this.#through > 0 ? { expiredThrough: this.#through, expiryChecksum: this.#checksum } : {};
   }
 
-  observe(through: number | string | null | undefined): void {
+  observe(through: number | string | null | undefined, checksum: typeof through): void {
     this.#through = Math.max(this.#through, Number(through) || 0);
+    this.#checksum = Math.max(this.#checksum, Number(checksum) || 0);
   }
 
   /** Returns whether to repeat a request that was rejected at expired operations. */
@@ -135,7 +148,13 @@ class ExpiryTracker {
 }
 
 export async function read(cluster: Cluster, selection: Selection, options: CallOptions): Promise<History> {
-  type Page = { operations: WireOperation[]; next: number | null; searched_through: number; expired_through?: number };
+  type Page = {
+    operations: WireOperation[];
+    next: number | null;
+    searched_through: number;
+    expired_through?: number;
+    expiry_checksum?: number;
+  };
   checkFilter(selection, options);
   const operations: Operation[] = [];
   const expiry = new ExpiryTracker(selection);
@@ -145,7 +164,7 @@ export async function read(cluster: Cluster, selection: Selection, options: Call
       if (!(error instanceof ExpiredError && expiry.beginSkipping())) throw error;
     });
     if (!page) continue;
-    expiry.observe(page.expired_through);
+    expiry.observe(page.expired_through, page.expiry_checksum);
     operations.push(...page.operations.map(fromWire));
     if (page.next === null) return { operations, searchedThrough: page.searched_through, ...expiry.result };
     selection = { ...selection, from: page.next, since: undefined, last: undefined };
@@ -238,7 +257,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
     try {
       const request = { action: "follow", path: "/v1/operations", query: { ...query, ...expiry.query }, headers };
       const response = await cluster.send(address, request, limit.signal);
-      expiry.observe(response.headers.get("raftlog-expired-through"));
+      expiry.observe(response.headers.get("raftlog-expired-through"), response.headers.get("raftlog-expiry-checksum"));
       // The stream has reached `to`.
       if (response.status === 204 || !response.body) return;
       for await (const arrived of events(response.body, limit)) {

@@ -105,7 +105,8 @@ pub(crate) fn add_cors_headers(origin: HeaderValue, headers: &mut HeaderMap) {
         (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true"),
         (
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
-            "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After, Raftlog-Erased, Raftlog-Expired-Through",
+            "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After, Raftlog-Erased, Raftlog-Expired-Through, \
+             Raftlog-Expiry-Checksum",
         ),
         (header::VARY, "Origin"),
     ] {

@@ -119,6 +119,7 @@ class AsyncClient:
         stale: bool = False,
         skip_expired: bool = False,
         expired_through: int | None = None,
+        expiry_checksum: int = 0,
         timeout: Duration | None = None,
     ) -> History:
         """Reads the operations that have one of the `subjects` or `prefixes` into memory; without either, all.
@@ -131,11 +132,21 @@ class AsyncClient:
         Raises `NoLongerHeldError` if the cluster has dropped a part of the history.
 
         A read with a filter that starts at the beginning, or has `last`, leaves out expired operations, and says so in
-        `expired_through`. Pass that to the read of the next page. Other reads raise `ExpiredError` at expired
-        operations, unless they have `skip_expired`.
+        `expired_through`. Pass that and `expiry_checksum` to the read of the next page. Other reads raise
+        `ExpiredError` at expired operations, unless they have `skip_expired`.
         """
         request = read_request(
-            subjects, prefixes, from_index, since, to_index, limit, last, stale, skip_expired, expired_through
+            subjects,
+            prefixes,
+            from_index,
+            since,
+            to_index,
+            limit,
+            last,
+            stale,
+            skip_expired,
+            expired_through,
+            expiry_checksum,
         )
         reader = Reader(request, self._shared.limit(timeout))
         return await reader.collect(self._cluster())
@@ -152,6 +163,7 @@ class AsyncClient:
         stale: bool = False,
         skip_expired: bool = False,
         expired_through: int | None = None,
+        expiry_checksum: int = 0,
         timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Iterates over the operations that have one of the `subjects` or `prefixes`; without either, over all.
@@ -165,7 +177,16 @@ class AsyncClient:
         It treats expired operations as a read does. If it falls behind the expiry, it raises `ExpiredError`.
         """
         request = watch_request(
-            subjects, prefixes, from_index, since, resume_token, follow, stale, skip_expired, expired_through
+            subjects,
+            prefixes,
+            from_index,
+            since,
+            resume_token,
+            follow,
+            stale,
+            skip_expired,
+            expired_through,
+            expiry_checksum,
         )
         return AsyncWatch(self, Reader(request, self._shared.limit(timeout)))
 
@@ -321,6 +342,11 @@ class AsyncWatch:
     def expired_through(self) -> int:
         """As in `History`. It is known once the watch has returned something, or has ended."""
         return self._reader.expired_through
+
+    @property
+    def expiry_checksum(self) -> int:
+        """As in `History`."""
+        return self._reader.expiry_checksum
 
     def __aiter__(self) -> AsyncWatch:
         return self

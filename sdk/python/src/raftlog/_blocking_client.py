@@ -168,11 +168,22 @@ class Client:
         stale: bool = False,
         skip_expired: bool = False,
         expired_through: int | None = None,
+        expiry_checksum: int = 0,
         timeout: Duration | None = None,
     ) -> History:
         """Reads operations into memory, see `AsyncClient.read`."""
         request = read_request(
-            subjects, prefixes, from_index, since, to_index, limit, last, stale, skip_expired, expired_through
+            subjects,
+            prefixes,
+            from_index,
+            since,
+            to_index,
+            limit,
+            last,
+            stale,
+            skip_expired,
+            expired_through,
+            expiry_checksum,
         )
         reader = Reader(request, self._shared.limit(timeout))
         return self._run(lambda sender: reader.collect(sender.cluster), reader.timeout, reads=True)
@@ -189,11 +200,21 @@ class Client:
         stale: bool = False,
         skip_expired: bool = False,
         expired_through: int | None = None,
+        expiry_checksum: int = 0,
         timeout: Duration | None = None,
     ) -> Watch:
         """Iterates over operations and waits for new ones, see `AsyncClient.watch`."""
         request = watch_request(
-            subjects, prefixes, from_index, since, resume_token, follow, stale, skip_expired, expired_through
+            subjects,
+            prefixes,
+            from_index,
+            since,
+            resume_token,
+            follow,
+            stale,
+            skip_expired,
+            expired_through,
+            expiry_checksum,
         )
         return Watch(self, Reader(request, self._shared.limit(timeout)))
 
@@ -344,6 +365,11 @@ class Watch:
     def expired_through(self) -> int:
         """As in `History`. It is known once the watch has returned something, or has ended."""
         return self._reader.expired_through
+
+    @property
+    def expiry_checksum(self) -> int:
+        """As in `History`."""
+        return self._reader.expiry_checksum
 
     def __iter__(self) -> Watch:
         return self

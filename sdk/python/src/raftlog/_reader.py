@@ -54,6 +54,7 @@ def read_request(
     stale: bool,
     skip_expired: bool,
     expired_through: int | None,
+    expiry_checksum: int,
 ) -> ReadRequest:
     if any(value is not None and value < 1 for value in (to_index, limit, last)) or (limit and last):
         raise ValueError("to_index, limit and last must be at least 1, and limit and last exclude each other")
@@ -69,6 +70,7 @@ def read_request(
         allow_stale=stale,
         skip_expired=skip_expired,
         expired_through=expired_through,
+        expiry_checksum=expiry_checksum,
     )
 
 
@@ -82,6 +84,7 @@ def watch_request(
     stale: bool,
     skip_expired: bool,
     expired_through: int | None,
+    expiry_checksum: int,
 ) -> WatchRequest:
     if (from_index is not None or since) and resume_token:
         raise ValueError("give either from_index or resume_token, and since only without resume_token")
@@ -97,6 +100,7 @@ def watch_request(
         allow_stale=stale,
         skip_expired=skip_expired,
         expired_through=expired_through,
+        expiry_checksum=expiry_checksum,
     )
 
 
@@ -153,6 +157,10 @@ class Reader:
     def expired_through(self) -> int:
         return self._request.expired_through
 
+    @property
+    def expiry_checksum(self) -> int:
+        return self._request.expiry_checksum
+
     def take(self) -> Operation | None:
         """The next operation that has arrived."""
         self._has_progress = False
@@ -166,11 +174,11 @@ class Reader:
         """All operations that have arrived, or the progress without any."""
         has_progress = self._has_progress
         operations = list(iter(self.take, None))
-        if not operations:
-            return Batch([], self.resume_token, self.searched_through, self.expired_through) if has_progress else None
+        if not operations and not has_progress:
+            return None
         # After operations without tokens, an earlier token would repeat them.
-        token = self.resume_token if operations[-1].resume_token else None
-        return Batch(operations, token, self.searched_through, self.expired_through)
+        token = self.resume_token if not operations or operations[-1].resume_token else None
+        return Batch(operations, token, self.searched_through, self.expired_through, self.expiry_checksum)
 
     def close(self) -> None:
         """Any thread may call this, also in a finalizer."""
@@ -187,7 +195,7 @@ class Reader:
                 operations.extend(iter(self.take, None))
         finally:
             self.disconnect()
-        return History(operations, self.searched_through, self.expired_through)
+        return History(operations, self.searched_through, self.expired_through, self.expiry_checksum)
 
     async def receive(self, cluster: Cluster) -> None:
         """Waits for operations, progress or the end. It can be called again after it was cancelled.
@@ -313,6 +321,7 @@ class Reader:
             raise Failure(Kind.RETRY, address, "it does not support resume tokens")
         # The next stream sends this even if it is 0, so that it passes over nothing that expires meanwhile.
         self._request.expired_through = max(self.expired_through, message.expired_through)
+        self._request.expiry_checksum = max(self.expiry_checksum, message.expiry_checksum)
         following = self._next
         for operation in message.operations:
             may_follow_gap = self._is_selective or operation.index - 1 <= self.expired_through

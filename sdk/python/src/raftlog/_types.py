@@ -96,6 +96,8 @@ class History:
     """The index through which the log was read: the value for `unchanged_since`."""
     expired_through: int = 0
     """If not 0, operations up to this index may be missing, because they have expired."""
+    expiry_checksum: int = 0
+    """Pass this on with `expired_through`, so that the next call notices what any rule has expired since."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +111,8 @@ class Batch:
     """All selected operations up to this index were returned."""
     expired_through: int = 0
     """As in `History`. After the first batch, it rises only with `skip_expired`."""
+    expiry_checksum: int = 0
+    """As in `History`."""
 
 
 @dataclass(frozen=True, slots=True)

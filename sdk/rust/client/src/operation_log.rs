@@ -533,8 +533,9 @@ struct ActiveReadStream {
     has_limit: bool,
     /// If the request has a time, the index that the replicator has found for it; 0 before its first message.
     since_index: Option<u64>,
-    /// These two are from the latest message.
+    /// These three are from the latest message.
     expired_through: Option<u64>,
+    expiry_checksum: u64,
     cutoffs: BTreeMap<String, u64>,
 }
 
@@ -554,6 +555,7 @@ impl ActiveReadStream {
                 resume_token::complete(&mut message);
                 self.since_index = self.since_index.and(Some(message.since_index));
                 self.expired_through = Some(message.expired_through);
+                self.expiry_checksum = message.expiry_checksum;
                 self.cutoffs = message.cutoffs.into_iter().collect();
                 let batch = Batch {
                     operations: message.operations,
@@ -586,6 +588,7 @@ impl ActiveReadStream {
     fn read_message_of(&mut self, response: ReadResponse) -> LogStreamMessage {
         self.since_index = self.since_index.and(Some(response.since_index));
         self.expired_through = Some(response.expired_through);
+        self.expiry_checksum = response.expiry_checksum;
         let batch = Batch {
             operations: response.operations,
             commit_index: response.commit_index,
@@ -628,6 +631,11 @@ impl Watch {
         self.selection.expired_through.unwrap_or_default()
     }
 
+    /// As [`History::expiry_checksum`].
+    pub fn expiry_checksum(&self) -> u64 {
+        self.selection.expiry_checksum
+    }
+
     /// The expired operations at which the watch has failed, with [`Error::Refused`] and the reason `OUT_OF_RANGE`.
     /// [`Selection::skip_expired`] passes over them.
     pub fn expired(&self) -> Option<ExpiredRange> {
@@ -651,6 +659,7 @@ impl Watch {
             operations,
             searched_through: self.searched_through.unwrap_or_default(),
             expired_through: self.expired_through(),
+            expiry_checksum: self.expiry_checksum(),
         })
     }
 
@@ -788,6 +797,7 @@ impl Watch {
     /// Replaces the time of the selection by the index that a replicator has found for it, and keeps what had expired, for the next stream.
     fn update_selection(&mut self, source: &ActiveReadStream) {
         self.selection.expired_through = self.selection.expired_through.max(source.expired_through);
+        self.selection.expiry_checksum = self.selection.expiry_checksum.max(source.expiry_checksum);
         if let Some(index @ 1..) = source.since_index
             && std::mem::take(&mut self.selection.since_micros) > 0
         {
@@ -895,6 +905,7 @@ impl Watch {
                     has_limit: matches!(self.selection.count, ReadResultLimit::First(_)),
                     since_index: (self.selection.since_micros > 0).then_some(0),
                     expired_through: None,
+                    expiry_checksum: 0,
                     cutoffs: BTreeMap::new(),
                 });
                 Ok(())
@@ -945,6 +956,7 @@ impl Watch {
             since_micros: selection.since_micros,
             skip_expired: selection.skip_expired,
             expired_through: selection.expired_through,
+            expiry_checksum: selection.expiry_checksum,
         }
     }
 
@@ -976,6 +988,7 @@ impl Watch {
                         since_micros: *since_micros,
                         skip_expired: self.selection.skip_expired,
                         expired_through: self.selection.expired_through,
+                        expiry_checksum: self.selection.expiry_checksum,
                         with_holes: self.is_archiver && !self.selection.has_filter(),
                         feature_level_max: ARCHIVER_FEATURE_LEVEL,
                     };

@@ -23,6 +23,7 @@ pub struct Selection {
     pub(crate) skip_expired: bool,
     /// `None` until the caller or a response has given it.
     pub(crate) expired_through: Option<u64>,
+    pub(crate) expiry_checksum: u64,
 }
 
 /// The number of matching operations that are selected.
@@ -113,6 +114,12 @@ impl Selection {
         self
     }
 
+    /// With [`Self::expired_through`]: the [`History::expiry_checksum`] of the same call.
+    pub fn expiry_checksum(mut self, checksum: u64) -> Self {
+        self.expiry_checksum = checksum;
+        self
+    }
+
     pub(crate) fn has_filter(&self) -> bool {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
@@ -161,6 +168,8 @@ pub struct History {
     pub searched_through: u64,
     /// If not 0, operations up to this index may be missing, because they have expired.
     pub expired_through: u64,
+    /// Pass this on with `expired_through`, so that the next call notices what any rule has expired since.
+    pub expiry_checksum: u64,
 }
 
 /// The expired operations at which a read or a watch has failed.

@@ -16,7 +16,9 @@ use super::batch::{
 };
 use super::search::FilteredReadPlan;
 use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
-use super::{ExpiredReadGuard, ExpiredReadPolicy, OperationReader, READS_MAX, ReadMemoryBudgetClass};
+use super::{
+    ExpiredReadGuard, ExpiredReadPolicy, OperationReader, READS_MAX, ReadMemoryBudgetClass, ReportedExpiry,
+};
 use crate::committed::LogReadError;
 use crate::subjects::{
     LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionMatchHint,
@@ -136,9 +138,14 @@ impl ReadCursor {
 
     /// The read may have passed over expired operations up to this index, or may yet do so; otherwise 0.
     pub fn expired_through(&self) -> OperationIndex {
+        self.reported_expiry().through
+    }
+
+    /// The values with which a later call passes over the same expired operations.
+    pub fn reported_expiry(&self) -> ReportedExpiry {
         self.guard
             .as_ref()
-            .map(ExpiredReadGuard::expired_through)
+            .map(ExpiredReadGuard::reported)
             .unwrap_or_default()
     }
 

@@ -1,6 +1,9 @@
 //! Decides which expired operations a read may pass over, and what it has to say about them. Pure.
 //!
 //! A hole names no prefix. So a read *could select* an expired operation if its range has one at or below a cutoff that its filter overlaps.
+//!
+//! A read reports the highest of those cutoffs, and their sum as a **checksum**. Cutoffs never decrease, so the checksum tells a later call
+//! whether one of the lower cutoffs has moved.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -13,6 +16,15 @@ use raftlog_replicate_log::hole::push_joining_holes;
 
 use crate::subjects::SubjectFilter;
 
+/// The fields of a response that describe the expired operations which it may lack. Both are 0 if it lacks none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReportedExpiry {
+    /// The field `expired_through`.
+    pub through: OperationIndex,
+    /// The field `expiry_checksum`. A request may leave it at 0.
+    pub checksum: u64,
+}
+
 /// The expired operations that a read passes over. It fails if it could select another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpiredReadPolicy {
@@ -24,6 +36,8 @@ pub enum ExpiredReadPolicy {
     SkipInitial,
     /// Like [`Self::SkipInitial`], but only up to this index.
     SkipThrough(OperationIndex),
+    /// The operations that had expired for an earlier call with the same filter.
+    SkipReported(ReportedExpiry),
 }
 
 impl ExpiredReadPolicy {
@@ -38,7 +52,7 @@ pub struct ExpiredReadGuard {
     filter: Option<SubjectFilter>,
     /// The rest of the read either may pass over what these cutoffs expire, or meets none of it.
     accepted: Arc<ExpiryCutoffs>,
-    expired_through: OperationIndex,
+    reported: ReportedExpiry,
 }
 
 impl ExpiredReadGuard {
@@ -49,9 +63,13 @@ impl ExpiredReadGuard {
         from: OperationIndex,
         cutoffs: Arc<ExpiryCutoffs>,
     ) -> Self {
+        let present = Arc::clone(&cutoffs);
         let accepted = match policy {
-            ExpiredReadPolicy::SkipThrough(last) if last < cutoffs.highest() => {
-                Arc::new(cutoffs.limited_to(last))
+            ExpiredReadPolicy::SkipThrough(through)
+            | ExpiredReadPolicy::SkipReported(ReportedExpiry { through, .. })
+                if through < cutoffs.highest() =>
+            {
+                Arc::new(cutoffs.limited_to(through))
             }
             _ => cutoffs,
         };
@@ -59,8 +77,14 @@ impl ExpiredReadGuard {
             policy,
             filter,
             accepted,
-            expired_through: OperationIndex(0),
+            reported: ReportedExpiry::default(),
         };
+        if let ExpiredReadPolicy::SkipReported(earlier) = policy
+            && guard.has_lower_cutoff_moved(earlier, from, &present)
+        {
+            let unmoved = present.iter().filter(|(_, cutoff)| *cutoff == earlier.through);
+            guard.accepted = Arc::new(unmoved.collect());
+        }
         guard.report_from(from);
         guard
     }
@@ -71,7 +95,12 @@ impl ExpiredReadGuard {
 
     /// The result may lack expired operations up to this index; 0 if it lacks none.
     pub fn expired_through(&self) -> OperationIndex {
-        self.expired_through
+        self.reported.through
+    }
+
+    /// The values for the response, with which a later call continues this read.
+    pub fn reported(&self) -> ReportedExpiry {
+        self.reported
     }
 
     /// The read has nothing to return before this index.
@@ -139,8 +168,34 @@ impl ExpiredReadGuard {
         let highest = self.highest_of(&self.accepted);
         plant!(ExpiredThroughOmitted, let highest = OperationIndex(0));
         if highest >= next {
-            self.expired_through = highest;
+            self.reported = ReportedExpiry {
+                through: highest,
+                checksum: self.checksum(),
+            };
         }
+    }
+
+    fn checksum(&self) -> u64 {
+        let cutoffs = self.overlapping(&self.accepted).map(|(_, cutoff)| cutoff.0);
+        cutoffs.fold(0, u64::saturating_add)
+    }
+
+    fn has_lower_cutoff_moved(
+        &self,
+        earlier: ReportedExpiry,
+        from: OperationIndex,
+        present: &ExpiryCutoffs,
+    ) -> bool {
+        if earlier.checksum > 0 {
+            return earlier.checksum != self.checksum();
+        }
+        // Without a checksum, only the position tells: the earlier call has begun after its lowest cutoff.
+        let lowest = self
+            .filter
+            .as_ref()
+            .map_or(OperationIndex(0), |it| it.lowest_cutoff(present));
+        let has_several = lowest < self.highest_of(present);
+        has_several && (OperationIndex(2)..=lowest).contains(&from)
     }
 
     fn overlapping<'a>(&self, cutoffs: &'a ExpiryCutoffs) -> impl Iterator<Item = (&'a str, OperationIndex)> {

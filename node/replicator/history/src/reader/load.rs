@@ -20,7 +20,10 @@ use super::batch::BATCH_BYTES;
 use super::cache::{OperationCacheEntry, OperationCacheGeneration};
 use super::preencoded::PreencodedOperation;
 use super::search::{BYTES_PER_MATCH, COALESCE_DISTANCE};
-use super::{ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadMemoryBudgetClass};
+use super::{
+    ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ReadMemoryBudgetClass,
+    ReportedExpiry,
+};
 use crate::committed::LogReadError;
 use crate::subjects::{LogSearchDirection, LogSearchRange, SubjectFilter, SubjectSearch};
 
@@ -72,8 +75,8 @@ pub enum SubjectReadOutcome {
         operations: Bytes,
         /// The field `searched_through` of that response.
         searched_through: OperationIndex,
-        /// Its field `expired_through`.
-        expired_through: OperationIndex,
+        /// Its fields about expiry.
+        expiry: ReportedExpiry,
     },
     /// A cursor has to serve this read.
     NeedsStream,
@@ -206,7 +209,7 @@ impl ReadManyCallContext<'_> {
         if load.reaches_start(&matches) {
             self.reader.first_readable_from(load.from, Some(&load.filter))?;
         }
-        let Some(expired_through) = self.expired_through(load).await? else {
+        let Some(expiry) = self.reported_expiry(load).await? else {
             return Ok(SubjectReadOutcome::NeedsStream);
         };
         let mut partial = PartialSubjectRead::default();
@@ -227,17 +230,17 @@ impl ReadManyCallContext<'_> {
         Ok(SubjectReadOutcome::Loaded {
             operations: encoded.into(),
             searched_through: load.searched_through(&matches),
-            expired_through,
+            expiry,
         })
     }
 
     /// Applies the policy of a load. `None` if a cursor has to decide, because a cutoff has moved during the search or the check is slow.
-    async fn expired_through(
+    async fn reported_expiry(
         &self,
         load: &SubjectReadRequest,
-    ) -> Result<Option<OperationIndex>, LogReadError> {
+    ) -> Result<Option<ReportedExpiry>, LogReadError> {
         if self.later_cutoffs.is_empty() {
-            return Ok(Some(OperationIndex(0)));
+            return Ok(Some(ReportedExpiry::default()));
         }
         let filter = Some(load.filter.clone());
         let mut guard = ExpiredReadGuard::new(load.expired, filter, load.from, Arc::clone(&self.cutoffs));
@@ -254,7 +257,7 @@ impl ReadManyCallContext<'_> {
             };
             checked?;
         }
-        Ok(Some(guard.expired_through()))
+        Ok(Some(guard.reported()))
     }
 
     /// Takes the ascending matches from the cache, and fetches the others.

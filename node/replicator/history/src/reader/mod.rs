@@ -47,7 +47,7 @@ use cache::OperationCache;
 
 pub use batch::{ReadBatch, ReadBatchIndexRange, ReadCursorSink, to_logged_operation};
 pub use cursor::{ReadCursor, ReadCursorOutcome};
-pub use expiry_guard::{ExpiredReadGuard, ExpiredReadPolicy, mask_expired};
+pub use expiry_guard::{ExpiredReadGuard, ExpiredReadPolicy, ReportedExpiry, mask_expired};
 pub use load::{ReadManyResults, SubjectReadLimit, SubjectReadOutcome, SubjectReadRequest};
 pub use token::{LogHashVisibility, ParsedResumeToken};
 

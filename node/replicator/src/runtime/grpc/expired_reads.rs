@@ -1,6 +1,6 @@
 //! The expired operations that the request of a read or watch lets it pass over.
 
-use raftlog_history::reader::ExpiredReadPolicy;
+use raftlog_history::reader::{ExpiredReadPolicy, ReportedExpiry};
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
 use raftlog_raft::ids::OperationIndex;
@@ -16,7 +16,7 @@ pub(super) fn policy_of_read(read: &ReadRequest, filter: Option<&SubjectFilter>)
     } else if filter.is_some() && (is_from_beginning || read.last > 0) {
         ExpiredReadPolicy::SkipInitial
     } else {
-        ExpiredReadPolicy::SkipThrough(OperationIndex(read.expired_through()))
+        policy_of_continuation(OperationIndex(read.expired_through()), read.expiry_checksum)
     }
 }
 
@@ -36,8 +36,16 @@ pub(super) fn policy_of_watch(
     } else if filter.is_some() && is_from_beginning {
         ExpiredReadPolicy::SkipInitial
     } else {
-        ExpiredReadPolicy::SkipThrough(OperationIndex(watch.expired_through()))
+        policy_of_continuation(OperationIndex(watch.expired_through()), watch.expiry_checksum)
     })
+}
+
+fn policy_of_continuation(through: OperationIndex, checksum: u64) -> ExpiredReadPolicy {
+    if through == OperationIndex(0) {
+        ExpiredReadPolicy::REJECT
+    } else {
+        ExpiredReadPolicy::SkipReported(ReportedExpiry { through, checksum })
+    }
 }
 
 /// Whether a watch selects subjects of which some have expired, so that more may have by now.

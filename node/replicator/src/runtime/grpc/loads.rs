@@ -25,12 +25,13 @@ pub(super) async fn load(
             Ok(SubjectReadOutcome::Loaded {
                 operations,
                 searched_through,
-                expired_through,
+                expiry,
             }) => {
                 let fields = ReadResponse {
                     commit_index: published.max(load.to).0,
                     searched_through: Some(searched_through.0),
-                    expired_through: expired_through.0,
+                    expired_through: expiry.through.0,
+                    expiry_checksum: expiry.checksum,
                     ..ReadResponse::default()
                 };
                 let response = [&operations[..], &fields.encode_to_vec()[..]].concat();

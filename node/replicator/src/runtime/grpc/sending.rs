@@ -280,14 +280,15 @@ impl ReadStreamTask {
         let commit_index = self.cursor.commit().0;
         let searched_through = Some(self.cursor.next().saturating_sub(1).0.min(commit_index));
         let since_index = self.options.since_index.unwrap_or_default().0;
-        let expired_through = self.cursor.expired_through().0;
+        let expiry = self.cursor.reported_expiry();
         if self.options.watch.is_none() {
             let fields = ReadResponse {
                 operations: Vec::new(),
                 commit_index,
                 searched_through,
                 since_index,
-                expired_through,
+                expired_through: expiry.through.0,
+                expiry_checksum: expiry.checksum,
             };
             return fields.encode_to_vec();
         }
@@ -312,7 +313,8 @@ impl ReadStreamTask {
             awaits_leader: self.options.awaits_leader,
             searched_through,
             since_index,
-            expired_through,
+            expired_through: expiry.through.0,
+            expiry_checksum: expiry.checksum,
             cutoffs,
             expiry_generation: self.expiry_generation,
         };

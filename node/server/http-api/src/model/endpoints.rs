@@ -27,6 +27,7 @@ const SHORT_BYTES_MAX: usize = 256 << 10;
 pub(crate) const INDEX_HEADER: &str = "raftlog-index";
 pub(crate) const SEARCHED_THROUGH_HEADER: &str = "raftlog-searched-through";
 pub(crate) const EXPIRED_THROUGH_HEADER: &str = "raftlog-expired-through";
+pub(crate) const EXPIRY_CHECKSUM_HEADER: &str = "raftlog-expiry-checksum";
 pub(crate) const ERASED_HEADER: &str = "raftlog-erased";
 pub(crate) const SUBMISSION_CONTINUES_HEADER: &str = "raftlog-submission-continues";
 
@@ -66,6 +67,7 @@ pub(crate) static READ_OPERATIONS: TypedApiRoute<(), OperationPageJson<'static>>
             &parameters::LAST_EVENT_ID,
             &parameters::SKIP_EXPIRED,
             &parameters::EXPIRED_THROUGH,
+            &parameters::EXPIRY_CHECKSUM,
         ],
         body_max: 0,
     });

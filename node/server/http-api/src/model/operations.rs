@@ -93,6 +93,9 @@ pub(crate) struct OperationPageJson<'a> {
     /// Present if operations up to this index may be missing, because they have expired. Pass that of the first page for all later pages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expired_through: Option<u64>,
+    /// Present with `expired_through`. Pass both.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) expiry_checksum: Option<u64>,
 }
 
 /// A subject, with the index and the time of its latest operation.

@@ -139,6 +139,13 @@ pub(crate) const EXPIRED_THROUGH: ApiParameter<IntegerApiParameter> = ApiParamet
      up to this index are passed over.",
 );
 
+pub(crate) const EXPIRY_CHECKSUM: ApiParameter<IntegerApiParameter> = ApiParameter::query(
+    "expiry_checksum",
+    IntegerApiParameter::at_least(0),
+    "With expired_through: Raftlog-Expiry-Checksum of the same response. The read then fails at \
+     operations that any rule has expired since.",
+);
+
 pub(crate) const SINCE: ApiParameter<TimestampApiParameter> = ApiParameter::query(
     "since",
     TimestampApiParameter,

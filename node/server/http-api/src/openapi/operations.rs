@@ -55,6 +55,10 @@ fn describe_log(api: &mut OpenApiBuilder) {
             endpoints::EXPIRED_THROUGH_HEADER,
             "Present if operations up to this index may be missing, because they have expired.",
         )
+        .header::<u64>(
+            endpoints::EXPIRY_CHECKSUM_HEADER,
+            "Present with Raftlog-Expired-Through. Pass both to continue the read.",
+        )
         .json_lines::<LoggedOperationJson<'_>>("One Operation in JSON per line.")
         .event_stream(
             "An unnamed event with an id and an Operation in JSON for each operation. The event position has \

@@ -4,6 +4,7 @@ use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::EncodedLogTailBatch;
 use raftlog_proto::v1::WatchResponse;
 
+use super::expiry::HttpReportedExpiry;
 use super::id;
 use crate::model::operations::LoggedOperationJson;
 use crate::{events, json};
@@ -47,8 +48,7 @@ pub(super) struct HttpEncodedBatch {
     pub(super) since_index: u64,
     /// See [`EncodedLogTailBatch::generation`].
     pub(super) generation: u64,
-    /// The call passes over expired operations up to this index; 0 if it meets none.
-    pub(super) expired_through: u64,
+    pub(super) expiry: HttpReportedExpiry,
     /// The replicator may lack an erasure from before the call.
     pub(super) awaits_leader: bool,
     /// The resume token of a message of a watch. A message of a read has the token from `ReplicatorResponseReader::with_token`, or an empty one.
@@ -78,6 +78,10 @@ impl HttpEncodedBatch {
         mut share: MemoryBudgetReservation,
     ) -> Self {
         let mut text = Vec::new();
+        let expiry = HttpReportedExpiry {
+            through: message.expired_through,
+            checksum: message.expiry_checksum,
+        };
         let mut starts = Vec::with_capacity(message.operations.len());
         for operation in &message.operations {
             starts.push((operation.index, text.len()));
@@ -85,7 +89,7 @@ impl HttpEncodedBatch {
                 ReadResponseFormat::Lines => json::write_line(&mut text, &LoggedOperationJson::of(operation)),
                 ReadResponseFormat::Events => {
                     let id = id::of_operation(&message.resume_token, operation);
-                    let id = id::with_expiry(id, operation.index, message.expired_through);
+                    let id = id::with_expiry(id, operation.index, expiry);
                     for part in ["id: ", &id, "\ndata: "] {
                         text.extend_from_slice(part.as_bytes());
                     }
@@ -113,7 +117,7 @@ impl HttpEncodedBatch {
             commit_index: message.commit_index,
             since_index: message.since_index,
             generation: message.last_erasure.saturating_add(message.expiry_generation),
-            expired_through: message.expired_through,
+            expiry,
             awaits_leader: message.awaits_leader,
             token: message.resume_token,
             share,

@@ -8,6 +8,7 @@ use raftlog_proto::v1;
 use tonic::Status;
 
 use super::batch::{HttpEncodedBatch, ReadResponseFormat};
+use super::expiry::HttpReportedExpiry;
 use super::feed::{SharedWatchSubscription, WatchFanoutGroup, WatchFanoutRegistry};
 use super::id::{self, SseResumePosition};
 use super::selection::HttpLogReadOptions;
@@ -31,8 +32,8 @@ pub(super) struct HttpWatchTask {
     resumed: Option<String>,
     /// The first message of the watch, if the head of the response had to wait for it.
     first: Option<Result<Arc<HttpEncodedBatch>, Status>>,
-    /// The value for the head of the response.
-    pub(super) expired_through: u64,
+    /// The values for the head of the response.
+    pub(super) expiry: HttpReportedExpiry,
     /// The watch with which the response began, until it has the subscription instead.
     own_watch: Option<ReplicatorResponseReader>,
     subscription: Option<SharedWatchSubscription>,
@@ -60,9 +61,11 @@ pub(super) async fn start(
     if selection.to.is_some_and(|to| after >= to) {
         return Ok(None);
     }
-    let mut expired_through = position.expired_through;
-    if expired_through > 0 || resumed.is_some() {
-        selection.expired_through = selection.expired_through.max(Some(expired_through));
+    let mut expiry = position.expiry;
+    let is_continued = expiry.through > 0 || resumed.is_some();
+    if is_continued && selection.expired_through <= Some(expiry.through) {
+        selection.expired_through = Some(expiry.through);
+        selection.expiry_checksum = expiry.checksum;
     }
     let mut own = calls.watch(&selection.watch(position), format).await?;
     let mut first = None;
@@ -70,7 +73,7 @@ pub(super) async fn start(
         first = Some(own.expect_next().await.map(Arc::new));
     }
     if let Some(Ok(batch)) = &first {
-        expired_through = expired_through.max(batch.expired_through);
+        expiry = expiry.max(batch.expiry);
     }
     following.inc();
     Ok(Some(HttpWatchTask {
@@ -81,7 +84,7 @@ pub(super) async fn start(
         limit: selection.limit.unwrap_or(u64::MAX),
         resumed,
         first,
-        expired_through,
+        expiry,
         own_watch: Some(own),
         subscription: None,
         following: following.clone(),
@@ -111,7 +114,7 @@ async fn before_last(
     let mut upstream = calls.read(&read, ReadResponseFormat::Data).await?;
     let mut position = SseResumePosition::after(selection.from - 1);
     while let Some(batch) = upstream.next().await? {
-        position.expired_through = batch.expired_through;
+        position.expiry = batch.expiry;
         if let Some(first) = batch.first_index() {
             position.after = first.saturating_sub(1);
             break;
@@ -145,7 +148,7 @@ impl HttpWatchTask {
             let is_idle = is_idle && !id::is_ahead(&batch.token, self.after);
             let idle = is_idle.then(|| {
                 let id = id::of_idle(&batch.token, self.after);
-                position_event(&id::with_expiry(id, self.after, batch.expired_through))
+                position_event(&id::with_expiry(id, self.after, batch.expiry))
             });
             write_budgeted(writer, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
             if is_done {
@@ -161,7 +164,7 @@ impl HttpWatchTask {
             // The feed would not wait for a leader either, or pass over the same expired operations.
             let is_checked = batch.searched_through == self.after
                 && !batch.awaits_leader
-                && batch.expired_through <= self.after;
+                && batch.expiry.through <= self.after;
             if self.own_watch.is_some()
                 && is_checked
                 && batch.commit_index.saturating_sub(self.after) <= NEAR_OPERATIONS

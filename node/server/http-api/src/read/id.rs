@@ -5,10 +5,12 @@
 //! then the cluster, the index and the running hash, with 16 hex digits each. The tokens of a client that is limited to prefixes begin with
 //! `2.`, and have the time instead of the hash.
 //!
-//! A stream that has yet to pass over expired operations adds `~` and its `expired_through`, because a browser reconnects with only the ID.
+//! A stream that has yet to pass over expired operations adds its `expired_through` and `expiry_checksum`, each after a `~`, because a
+//! browser reconnects with only the ID.
 
 use raftlog_proto::v1::LoggedOperation;
 
+use super::expiry::HttpReportedExpiry;
 use crate::parameters;
 
 const WITH_HASH: &str = "1.";
@@ -26,8 +28,8 @@ pub(super) struct SseResumePosition {
     pub(super) after: u64,
     /// The resume token of that operation, or empty.
     pub(super) token: String,
-    /// The stream may pass over operations that have expired up to this index.
-    pub(super) expired_through: u64,
+    /// The expired operations that the stream may pass over.
+    pub(super) expiry: HttpReportedExpiry,
 }
 
 impl SseResumePosition {
@@ -36,26 +38,30 @@ impl SseResumePosition {
         Self {
             after,
             token,
-            expired_through: 0,
+            expiry: HttpReportedExpiry::default(),
         }
     }
 
     /// The ID that resumes here.
     pub(super) fn id(&self) -> String {
-        with_expiry(of_idle(&self.token, self.after), self.after, self.expired_through)
+        with_expiry(of_idle(&self.token, self.after), self.after, self.expiry)
     }
 
     /// Parses an ID. Of a token, only the index is read here, and the replicator checks the rest. It must have no control characters,
     /// because a response may repeat it.
     pub(super) fn parse(id: &str) -> Option<Self> {
-        let (id, expired_through) = id.split_once(EXPIRY_SEPARATOR).unwrap_or((id, "0"));
+        let (id, expiry) = id.split_once(EXPIRY_SEPARATOR).unwrap_or((id, "0"));
+        let (through, checksum) = expiry.split_once(EXPIRY_SEPARATOR).unwrap_or((expiry, "0"));
         let is_printable = id.bytes().all(|byte| byte.is_ascii_graphic());
         let of_token = index_of(id).filter(|_| is_printable).map(|after| Self {
             token: id.to_owned(),
             ..Self::after(after)
         });
         Some(Self {
-            expired_through: parameters::number(expired_through)?,
+            expiry: HttpReportedExpiry {
+                through: parameters::number(through)?,
+                checksum: parameters::number(checksum)?,
+            },
             ..of_token.or_else(|| parameters::number(id).map(Self::after))?
         })
     }
@@ -91,9 +97,10 @@ pub(super) fn of_idle(token: &str, after: u64) -> String {
 }
 
 /// Completes the ID of a stream that has passed the index `after`.
-pub(super) fn with_expiry(id: String, after: u64, expired_through: u64) -> String {
-    if after < expired_through {
-        format!("{id}{EXPIRY_SEPARATOR}{expired_through}")
+pub(super) fn with_expiry(id: String, after: u64, expiry: HttpReportedExpiry) -> String {
+    let HttpReportedExpiry { through, checksum } = expiry;
+    if after < through {
+        format!("{id}{EXPIRY_SEPARATOR}{through}{EXPIRY_SEPARATOR}{checksum}")
     } else {
         id
     }
@@ -123,13 +130,17 @@ mod tests {
         let with_time = of_operation(&TOKEN.replace("1.", "2."), &operation);
         assert_eq!(with_time, "2.00000000000000aa000000000000000f00000000000000dd");
         assert_eq!(of_idle(TOKEN, 16), TOKEN);
+        let expiry = HttpReportedExpiry {
+            through: 30,
+            checksum: 50,
+        };
         for (id, after) in [
             (id, 15),
             (with_time, 15),
             (of_operation("2.later", &operation), 15),
             (of_idle(TOKEN, 20), 20),
             (of_idle("", 0), 0),
-            (with_expiry(TOKEN.to_owned(), 16, 30), 16),
+            (with_expiry(TOKEN.to_owned(), 16, expiry), 16),
         ] {
             assert_eq!(SseResumePosition::parse(&id).unwrap().after, after, "{id}");
             assert_eq!(SseResumePosition::parse(&id).unwrap().id(), id);
@@ -139,7 +150,7 @@ mod tests {
             "x",
             "-1",
             "7~",
-            "7~8~9",
+            "7~8~9~1",
             &TOKEN[..49],
             &TOKEN.replace("ff", "\n\n"),
             &format!("1.{}", "é".repeat(24)),

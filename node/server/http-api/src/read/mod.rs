@@ -8,6 +8,7 @@
 mod accept;
 mod batch;
 mod buffered;
+mod expiry;
 mod feed;
 mod follow;
 mod id;
@@ -34,8 +35,7 @@ use tonic::Status;
 
 use crate::json;
 use crate::model::endpoints::{
-    ERASED_HEADER, EXPIRED_THROUGH_HEADER, READ_OPERATION, READ_OPERATIONS, SEARCHED_THROUGH_HEADER,
-    SUBMISSION_CONTINUES_HEADER,
+    ERASED_HEADER, READ_OPERATION, READ_OPERATIONS, SEARCHED_THROUGH_HEADER, SUBMISSION_CONTINUES_HEADER,
 };
 use crate::model::operations::OperationPageJson;
 use crate::model::parameters;
@@ -78,9 +78,9 @@ pub(crate) async fn operations(
         return Ok(
             match follow::start(selection, calls, &groups, &shared.metrics.following).await? {
                 Some(follower) => {
-                    let expired_through = follower.expired_through;
+                    let expiry = follower.expiry;
                     let response = respond(format, &slot, pass, |writer| Box::pin(follower.run(writer)));
-                    with_expired_through(response, expired_through)
+                    expiry.add_to(response)
                 }
                 // This keeps a browser from reconnecting.
                 None => StatusCode::NO_CONTENT.into_response(),
@@ -96,12 +96,12 @@ pub(crate) async fn operations(
     let mut upstream = calls.read(&read, format).await?;
     let mut first = upstream.next().await?;
     if page.is_some() || selection.limit.is_some() {
-        let expired_through = first.as_ref().map_or(0, |batch| batch.expired_through);
+        let expiry = first.as_ref().map(|batch| batch.expiry).unwrap_or_default();
         let response = respond(format, &calls.slot, pass, move |writer| match page {
             Some(page) => Box::pin(page.send(first, upstream, writer)),
             None => Box::pin(send(first, upstream, 0, writer)),
         });
-        return Ok(with_expired_through(response, expired_through));
+        return Ok(expiry.add_to(response));
     }
     // The header precedes the operations, but only the last message says where a read has ended.
     let to = selection.to.unwrap_or(u64::MAX);
@@ -119,7 +119,7 @@ pub(crate) async fn operations(
             end
         }
     };
-    let expired_through = first.as_ref().map_or(0, |batch| batch.expired_through);
+    let expiry = first.as_ref().map(|batch| batch.expiry).unwrap_or_default();
     let due = if first.is_some() { through } else { 0 };
     let mut response = respond(format, &calls.slot, pass, move |writer| {
         Box::pin(send(first, upstream, due, writer))
@@ -127,16 +127,7 @@ pub(crate) async fn operations(
     response
         .headers_mut()
         .insert(SEARCHED_THROUGH_HEADER, through.into());
-    Ok(with_expired_through(response, expired_through))
-}
-
-fn with_expired_through(mut response: Response, expired_through: u64) -> Response {
-    if expired_through > 0 {
-        response
-            .headers_mut()
-            .insert(EXPIRED_THROUGH_HEADER, expired_through.into());
-    }
-    response
+    Ok(expiry.add_to(response))
 }
 
 pub(crate) async fn operation(

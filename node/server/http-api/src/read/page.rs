@@ -4,6 +4,7 @@
 use raftlog_net::streams::BackpressuredHttpBodyWriter;
 
 use super::batch::HttpEncodedBatch;
+use super::expiry::HttpReportedExpiry;
 use super::selection::HttpLogReadOptions;
 use super::upstream::ReplicatorResponseReader;
 use super::writer::{HttpReadAbortReason, write_budgeted};
@@ -19,7 +20,7 @@ pub(super) struct ReadPageWriter {
     remaining: u64,
     bytes: usize,
     searched_through: u64,
-    expired_through: u64,
+    expiry: HttpReportedExpiry,
     /// The first operation that the page could not take.
     next: Option<u64>,
 }
@@ -34,7 +35,7 @@ impl ReadPageWriter {
             remaining,
             bytes: 0,
             searched_through: selection.from - 1,
-            expired_through: 0,
+            expiry: HttpReportedExpiry::default(),
             next: None,
         }
     }
@@ -64,14 +65,15 @@ impl ReadPageWriter {
             operations: &[],
             next: self.next,
             searched_through: self.searched_through,
-            expired_through: Some(self.expired_through).filter(|through| *through > 0),
+            expired_through: Some(self.expiry.through).filter(|through| *through > 0),
+            expiry_checksum: Some(self.expiry.checksum).filter(|checksum| *checksum > 0),
         })
     }
 
     /// The text of the operations that fit.
     fn take<'a>(&mut self, batch: &'a HttpEncodedBatch) -> &'a [u8] {
         let before = self.bytes;
-        self.expired_through = batch.expired_through;
+        self.expiry = batch.expiry;
         self.searched_through = self.searched_through.max(batch.searched_through);
         for (index, length) in batch.lengths() {
             if self.remaining == 0 || (self.bytes > 0 && self.bytes + length > BYTES_MAX) {

@@ -35,6 +35,7 @@ pub(super) struct HttpLogReadOptions {
     stale: bool,
     /// Present if the calls to the replicator continue an earlier call, by this response or by the client.
     pub(super) expired_through: Option<u64>,
+    pub(super) expiry_checksum: u64,
     /// The position in the last ID of an event stream that resumes.
     pub(super) resumed: Option<SseResumePosition>,
 }
@@ -86,6 +87,7 @@ impl HttpLogReadOptions {
             follows,
             stale: parameters::STALE.get(&query)?,
             expired_through: parameters::EXPIRED_THROUGH.get(&query)?,
+            expiry_checksum: parameters::EXPIRY_CHECKSUM.get(&query)?.unwrap_or_default(),
             resumed: resumed.transpose()?.flatten(),
         };
         if selection.limit.is_some() && selection.last.is_some() {
@@ -134,6 +136,7 @@ impl HttpLogReadOptions {
             keep_alive: true,
             skip_expired: self.view.skips_expired,
             expired_through: self.expired_through,
+            expiry_checksum: self.expiry_checksum,
             allow_stale: self.stale,
             subjects: self.view.subjects.clone(),
             subject_prefixes: self.view.prefixes.clone(),
@@ -146,6 +149,7 @@ impl HttpLogReadOptions {
         v1::ReadRequest {
             allow_stale: self.stale,
             expired_through: self.expired_through,
+            expiry_checksum: self.expiry_checksum,
             limit: self.limit.unwrap_or_default(),
             last: self.last.unwrap_or_default(),
             ..self.view.read(self.from - 1, self.to.unwrap_or_default())

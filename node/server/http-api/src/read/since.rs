@@ -27,6 +27,7 @@ pub(super) async fn resolve(
             until_current: true,
             skip_expired: read.skip_expired,
             expired_through: read.expired_through,
+            expiry_checksum: read.expiry_checksum,
             allow_stale: read.allow_stale,
             subjects: read.subjects,
             subject_prefixes: read.subject_prefixes,

@@ -207,6 +207,7 @@ impl ReplicatorResponseReader {
                 searched_through: read.searched_through,
                 since_index: read.since_index,
                 expired_through: read.expired_through,
+                expiry_checksum: read.expiry_checksum,
                 ..Default::default()
             }),
         };

@@ -320,6 +320,7 @@ fn message(indexes: &[u64], searched_through: Option<u64>) -> ReadResponse {
     });
     ReadResponse {
         expired_through: 0,
+        expiry_checksum: 0,
         operations: operations.collect(),
         commit_index: 90,
         searched_through,

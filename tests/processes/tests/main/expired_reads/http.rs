@@ -1,8 +1,10 @@
 //! Lines, pages, event streams and the list of subjects.
 
 use raftlog_proto::reason;
+use serde_json::json;
 
-use super::{ExpiredJobsFixture, ORIGIN};
+use super::{ExpiredJobsFixture, ORIGIN, wait_until_expired};
+use crate::consumers::ConsumerHttpClient;
 
 const HEADER: &str = "raftlog-expired-through";
 const BOTH: &str = "prefix=jobs/&prefix=orders/";
@@ -102,9 +104,10 @@ async fn continued(log: &ExpiredJobsFixture) {
         .await
         .json(200);
     let next = format!(
-        "/v1/operations?{BOTH}&from={}&expired_through={}",
+        "/v1/operations?{BOTH}&from={}&expired_through={}&expiry_checksum={}",
         log.orders[0] + 1,
-        page["expired_through"]
+        page["expired_through"],
+        page["expiry_checksum"]
     );
     assert_eq!(log.http.get(&next).await.lines().len(), 2);
 
@@ -113,4 +116,38 @@ async fn continued(log: &ExpiredJobsFixture) {
     let (id, first) = events.operation().await;
     let (_, second) = log.http.events(BOTH, Some(&id)).await.operation().await;
     assert_eq!([first, second], log.orders);
+}
+
+/// The cutoff of `jobs/` passes the held job, but stays below that of `metrics/`.
+pub(super) async fn check_lower_cutoff(log: &ExpiredJobsFixture) {
+    let highest = log.http.append("metrics/a", "gone").await;
+    wait_until_expired(&log.http, highest).await;
+    let filter = format!("{BOTH}&prefix=metrics/");
+    let mut events = log.http.events(&filter, None).await;
+    assert_eq!(events.headers[HEADER], highest.to_string());
+    let (id, first) = events.operation().await;
+    let checksum = events.headers["raftlog-expiry-checksum"].to_str().unwrap();
+    let rest = format!(
+        "from={}&expired_through={highest}&expiry_checksum={checksum}",
+        first + 1
+    );
+    let paths = [
+        filter.as_str(),
+        "subject=orders/1&subject=jobs/held&subject=metrics/a",
+    ]
+    .map(|selected| format!("/v1/operations?{selected}&{rest}"));
+    for path in &paths {
+        assert_eq!(log.http.get(path).await.lines().len(), 2);
+    }
+
+    let worker = ConsumerHttpClient::new(&log.http, "worker");
+    assert!(worker.end(&worker.lease("max=1").await, json!({})).await);
+    wait_until_expired(&log.http, log.held).await;
+    for path in &paths {
+        log.http.get(path).await.problem(410, reason::OUT_OF_RANGE);
+    }
+    let line = format!("GET /v1/operations?{filter}&to={highest}");
+    let headers = [("accept", "text/event-stream"), ("last-event-id", id.as_str())];
+    let resumed = log.http.request(&line, &headers, "").await;
+    resumed.problem(410, reason::OUT_OF_RANGE);
 }

@@ -38,7 +38,8 @@ enum ExpiredJobStorage {
 
 impl ExpiredJobsFixture {
     async fn start(storage: ExpiredJobStorage) -> Self {
-        let cluster = start_event_store(&["--allow-erasure", "--cors-origin", ORIGIN]).await;
+        let cluster =
+            start_event_store(&["--expire=metrics/=1s", "--allow-erasure", "--cors-origin", ORIGIN]).await;
         let http = TestHttpClient::at(cluster.address(1));
         http.events("subject=$expire", None).await.operation().await;
         let settings = json!({"start": "first", "order": "log", "prefixes": ["jobs/"]});
@@ -134,6 +135,7 @@ async fn readers_get_nothing_expired_before_the_pass() {
     );
     Box::pin(grpc::check(&log)).await;
     Box::pin(http::check(&log)).await;
+    Box::pin(http::check_lower_cutoff(&log)).await;
 }
 
 #[test_support::test]

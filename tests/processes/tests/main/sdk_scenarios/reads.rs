@@ -86,21 +86,21 @@ async fn expiry_during_a_break(stage: &SdkScenarioFixture) {
         MockStreamFault::FailAfter(1, Status::unavailable("the connection broke")),
         MockStreamFault::FailAfter(1, error::expired(7, "the scenario says so")),
     ];
-    for (call, at_first) in [("read", 0), ("read", 4), ("watch", 0), ("watch", 4)] {
+    for (call, through, checksum) in [("read", 0, 0), ("read", 4, 6), ("watch", 0, 0), ("watch", 4, 6)] {
         begin(
             stage,
             "a new stream passes only over what had expired at first",
             &breaks,
             None,
         );
-        stage.cluster.state().expired_through = at_first;
+        stage.cluster.state().expiry = (through, checksum);
         let response = stage
             .call(json!({"call": call, "prefixes": ["odd/"], "count": 5}))
             .await;
         assert_has(&response, &json!({"error": reason::OUT_OF_RANGE}));
         assert_eq!(
-            stage.cluster.state().requested_expired_through,
-            [None, Some(at_first)]
+            stage.cluster.state().requested_expiry,
+            [(None, 0), (Some(through), checksum)]
         );
     }
 }

@@ -84,9 +84,9 @@ pub(super) struct MockSdkClusterState {
     /// The faults of `appends` begin at the first request with more submissions than this.
     pub(super) faults_begin_above: Option<usize>,
     pub(super) streams: FaultScript<MockStreamFault>,
-    /// The `expired_through` of all messages of streams, and that of each request for a stream.
-    pub(super) expired_through: u64,
-    pub(super) requested_expired_through: Vec<Option<u64>>,
+    /// The `expired_through` and `expiry_checksum` of all messages of streams, and those of each request for a stream.
+    pub(super) expiry: (u64, u64),
+    pub(super) requested_expiry: Vec<(Option<u64>, u64)>,
     /// The number of calls of `Read`.
     pub(super) read_streams: usize,
     /// Every call of `ReadMany` fails in this way.
@@ -286,11 +286,11 @@ impl MockSdkNode {
         Ok(state)
     }
 
-    /// Records the `expired_through` of a request, and returns that of its response.
-    fn expired_through(&self, requested: Option<u64>) -> u64 {
+    /// Records the `expired_through` and `expiry_checksum` of a request, and returns those of its response.
+    fn expiry(&self, through: Option<u64>, checksum: u64) -> (u64, u64) {
         let mut state = self.1.state();
-        state.requested_expired_through.push(requested);
-        state.expired_through
+        state.requested_expiry.push((through, checksum));
+        state.expiry
     }
 
     /// Merges the messages of a stream, so that the faults of streams apply to loads too.
@@ -464,7 +464,8 @@ impl OperationLog for MockSdkNode {
                 ));
             }
         };
-        let expired_through = self.expired_through(request.expired_through);
+        let (expired_through, expiry_checksum) =
+            self.expiry(request.expired_through, request.expiry_checksum);
         let messages = self.messages(
             from,
             (&request.subjects, &request.subject_prefixes),
@@ -476,6 +477,7 @@ impl OperationLog for MockSdkNode {
             resume_token: format!("after-{through}"),
             searched_through,
             expired_through,
+            expiry_checksum,
             ..Default::default()
         };
         Ok(Response::new(
@@ -486,7 +488,8 @@ impl OperationLog for MockSdkNode {
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
         self.1.state().read_streams += 1;
-        let expired_through = self.expired_through(request.expired_through);
+        let (expired_through, expiry_checksum) =
+            self.expiry(request.expired_through, request.expiry_checksum);
         let messages = self.messages(
             request.from_index,
             (&request.subjects, &request.subject_prefixes),
@@ -498,6 +501,7 @@ impl OperationLog for MockSdkNode {
             searched_through,
             since_index: 0,
             expired_through,
+            expiry_checksum,
         };
         Ok(Response::new(
             messages.map(move |message| message.map(response)).boxed(),

@@ -26,7 +26,7 @@ public class Generated {
         }
 
         for (Long from = 1L; from != null; ) {
-            var page = api.readOperations(from, 1L << 40, 1L, null, null, null, null, null, true, null, null, null, null);
+            var page = api.readOperations(from, 1L << 40, 1L, null, null, null, null, null, true, null, null, null, null, null);
             for (var operation : page.getOperations()) {
                 System.out.printf("%d %b %b%n", operation.getIndex(), "é".equals(operation.getData()), operation.getSubmissionContinues());
             }

@@ -15,7 +15,7 @@ use super::lifetimes::{SubjectIndexFixture, run_process};
 use crate::committed::LogReadError;
 use crate::reader::{
     ExpiredReadGuard, ExpiredReadPolicy, OperationReader, ReadCursor, ReadCursorOutcome,
-    ReadMemoryBudgetClass,
+    ReadMemoryBudgetClass, ReportedExpiry,
 };
 
 const LAST: u64 = 600;
@@ -140,6 +140,57 @@ fn read_returns_all_that_is_kept_and_misses_nothing_silently() {
             }
         }
     });
+}
+
+/// Continues a read up to operation 499.
+async fn next_page(
+    reader: &Arc<OperationReader>,
+    prefixes: &[&str],
+    from: u64,
+    earlier: ReportedExpiry,
+) -> Result<ReadCursor, LogReadError> {
+    let filter = filter(&[], prefixes).unwrap();
+    let policy = ExpiredReadPolicy::SkipReported(earlier);
+    let guard = ExpiredReadGuard::new(policy, filter.clone(), OperationIndex(from), reader.cutoffs());
+    let cursor = reader.read(OperationIndex(from), filter);
+    cursor.until(OperationIndex(499), None).guarded(guard).await
+}
+
+#[test]
+fn next_page_fails_if_a_lower_cutoff_has_overtaken_it() {
+    for (prefixes, has_checksum) in [
+        (&["jobs/", "metrics/", "orders/"][..], true),
+        (&["jobs/", "metrics/"], true),
+        (&["jobs/", "metrics/"], false),
+    ] {
+        with_log(async |process, reader| {
+            expire(process, 150, 495);
+            let first = watch(reader, prefixes, 1, ExpiredReadPolicy::SkipInitial).await;
+            let mut earlier = first.reported_expiry();
+            assert_eq!(earlier.through.0, 495);
+            if has_checksum {
+                next_page(reader, prefixes, 110, earlier).await.unwrap();
+            } else {
+                earlier.checksum = 0;
+            }
+            for jobs in [150, 159] {
+                expire(process, jobs, 495);
+                let mut page = next_page(reader, prefixes, 160, earlier).await.unwrap();
+                assert_eq!(drain(&mut page).await.unwrap()[0], 160);
+                next_page(reader, prefixes, 170, page.reported_expiry())
+                    .await
+                    .unwrap();
+            }
+            for jobs in [160, 489, 520] {
+                expire(process, jobs, 495);
+                let page = next_page(reader, prefixes, 160, earlier).await;
+                assert!(
+                    matches!(page, Err(LogReadError::Expired { .. })),
+                    "{prefixes:?} {jobs}"
+                );
+            }
+        });
+    }
 }
 
 #[test]
