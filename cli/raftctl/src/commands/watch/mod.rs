@@ -4,6 +4,7 @@ mod last;
 mod resume_file;
 
 use std::{
+    ops::RangeInclusive,
     path::PathBuf,
     time::{Duration, SystemTime},
 };
@@ -91,6 +92,13 @@ impl WatchArgs {
         let selection = self.since.into_iter().fold(selection, Selection::since);
         let selection = self.subjects.iter().fold(selection, Selection::subject);
         self.prefixes.iter().fold(selection, Selection::prefix)
+    }
+
+    /// The indexes that the command prints if it leaves none out. A start that only the replicator knows counts as index 1.
+    fn range_without_gaps(&self) -> RangeInclusive<u64> {
+        let first = self.from.filter(|_| self.resume_file.is_none()).unwrap_or(1);
+        let last = (first - 1).saturating_add(self.limit.unwrap_or(u64::MAX));
+        first..=last.min(self.to.unwrap_or(u64::MAX))
     }
 
     fn check(&self) -> Result<(), CliError> {
@@ -189,6 +197,8 @@ struct WatchPrinter<'a> {
     may_hint: bool,
     /// The user has been told of the expired operations up to this index.
     expired_through: u64,
+    /// The requested indexes, without those at their beginning that have arrived with no gap.
+    possibly_skipped: RangeInclusive<u64>,
 }
 
 #[derive(Serialize)]
@@ -210,6 +220,7 @@ impl<'a> WatchPrinter<'a> {
             remaining: arguments.limit.unwrap_or(u64::MAX),
             may_hint: true,
             expired_through: 0,
+            possibly_skipped: arguments.range_without_gaps(),
         }
     }
 
@@ -223,8 +234,19 @@ impl<'a> WatchPrinter<'a> {
         }
     }
 
+    fn note_arrived(&mut self, batch: &Batch) {
+        for operation in &batch.operations {
+            if operation.index == *self.possibly_skipped.start() {
+                self.possibly_skipped.next();
+            }
+        }
+    }
+
+    /// A watch has no last index, so it also reports expired operations after those that the command prints.
     fn note_expired(&mut self, watch: &Watch) {
-        if watch.expired_through() > self.expired_through {
+        let passed = watch.searched_through().unwrap_or(u64::MAX);
+        let has_gap = !self.possibly_skipped.is_empty() && *self.possibly_skipped.start() <= passed;
+        if has_gap && watch.expired_through() > self.expired_through {
             self.expired_through = watch.expired_through();
             eprintln!(
                 "raftctl: skipping expired operations through index {}; `raftctl expiry status` shows the rules",
@@ -237,6 +259,7 @@ impl<'a> WatchPrinter<'a> {
     async fn print(&mut self, mut watch: Watch, mut next: Option<Batch>) -> Result<u64, CliError> {
         let searched = |watch: &Watch| watch.searched_through().unwrap_or(0);
         while let Some(batch) = next {
+            self.note_arrived(&batch);
             self.note_expired(&watch);
             self.deliver(&batch)?;
             self.may_hint &= batch.operations.is_empty();

@@ -75,6 +75,17 @@ pub(super) async fn check_current(log: &ExpiredJobsFixture) {
     run("watch")
         .await
         .expect(0, &["placed", "paid", "waiting", &note]);
+    let placed = log.orders[0];
+    for (end, has_note) in [
+        (format!("--to={placed}"), false),
+        ("--limit=1".to_owned(), false),
+        (format!("--to={}", placed + 1), true),
+        ("--limit=2".to_owned(), true),
+    ] {
+        let finished = run(&format!("watch --from={placed} {end}")).await;
+        assert_eq!(finished.stderr.concat().contains(&note), has_note, "{end}");
+        finished.expect(0, &["placed"]);
+    }
     run("watch --skip-expired=false")
         .await
         .expect(1, &["--skip-expired"]);
