@@ -51,6 +51,23 @@ async fn check_any_version(log: &ExpiredJobsFixture, raftctl: &Path) {
             3,
             &["expired"],
         ),
+        (
+            format!("consumer add worker --prefix=jobs/ --start={inside}"),
+            0,
+            &["--start was ignored"],
+        ),
+        (format!("consumer reset worker --start={inside}"), 3, &["expired"]),
+        (
+            "consumer reset worker --start=2020-01-01T00:00:00Z".to_owned(),
+            3,
+            &["expired"],
+        ),
+        ("consumer reset worker --start=first".to_owned(), 0, &[]),
+        (
+            format!("consumer redeliver worker --subject=jobs/b --from={inside}"),
+            3,
+            &["expired"],
+        ),
     ] {
         eprintln!("raftctl {line}");
         let text = run(log, raftctl, &line).await.expect(code, words).text();
@@ -65,6 +82,8 @@ pub(super) async fn check_released(log: &ExpiredJobsFixture, raftctl: &Path) {
     check_any_version(log, raftctl).await;
     let replay = run(log, raftctl, "watch --timeout=2s").await;
     assert_eq!(replay.expect(1, &["expired"]).text(), "");
+    let again = run(log, raftctl, "submit --subject=jobs/a --unchanged-since=0 again").await;
+    again.expect(0, &[]);
 }
 
 pub(super) async fn check_current(log: &ExpiredJobsFixture) {

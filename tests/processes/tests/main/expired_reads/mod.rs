@@ -171,9 +171,9 @@ async fn current_and_released_clients_miss_nothing_that_is_kept() {
     drivers.extend(BuiltSdkTestDriver::of_all_sdks());
     let log = ExpiredJobsFixture::start(ExpiredJobStorage::Chunk).await;
     log.wait_for_hole().await;
-    Box::pin(commands::check_released(&log, &released.path("raftctl"))).await;
     for (number, driver) in drivers.into_iter().enumerate() {
         eprintln!("{driver:?}");
         Box::pin(sdks::check(&log, &driver.start(&[log.address()]), number)).await;
     }
+    Box::pin(commands::check_released(&log, &released.path("raftctl"))).await;
 }

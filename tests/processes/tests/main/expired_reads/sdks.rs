@@ -32,6 +32,15 @@ pub(super) async fn check(log: &ExpiredJobsFixture, driver: &SdkTestDriver, numb
             assert_eq!(response["error"], reason::OUT_OF_RANGE, "{request}: {response}");
         }
     }
+    let resume = |subject: &str| json!({"call": "batches", "subjects": [subject], "resume_token": log.inside.resume_token, "count": 1});
+    let response = call(resume("orders/1")).await;
+    let last = response["batches"].as_array().and_then(|batches| batches.last());
+    assert!(last.is_some_and(|batch| batch[0]["index"] == paid), "{response}");
+    let redeliver = json!({"call": "redeliver", "name": "worker", "subject": "jobs/a", "from": inside});
+    for request in [resume("jobs/b"), redeliver] {
+        let response = call(request.clone()).await;
+        assert_eq!(response["error"], reason::OUT_OF_RANGE, "{request}: {response}");
+    }
     for (subject, since, error) in [
         ("jobs/a", 0, None),
         ("jobs/a", inside, Some(reason::CONDITION_TOO_OLD)),

@@ -1,4 +1,4 @@
-//! Tenants whose certificates have the same common name, and tenants that leave responses unread.
+//! Tenants whose certificates have the same common name, a tenant with the prefix `$`, and tenants that leave responses unread.
 
 use std::cell::{Cell, OnceCell};
 
@@ -7,6 +7,7 @@ use processes::certificates::TestCertificates;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
+use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::{RaiseFeatureLevelRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
 
@@ -147,5 +148,52 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
     tokio::select! {
         _ = unread => panic!("the pages waited for all unread pages"),
         served_before = others => assert!(served_before < UNREAD / 2, "{served_before} pages came first"),
+    }
+}
+
+#[test_support::test]
+async fn rules_of_expiry_are_hidden_from_a_tenant_with_the_reserved_prefix() {
+    const RULE: &str = "hidden/=1d";
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = TestCertificates::create(directory.path());
+    let mut options = options(&certificates);
+    certificates.write("access.yaml", &RULES.replace("[orders/]", "[orders/, $]"));
+    options
+        .node_flags
+        .extend(["--retain-all".to_owned(), format!("--expire={RULE}")]);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    let cluster = TestCluster::start(options).await;
+    let [billing, ops] = ["billing", "ops"].map(|name| tenant(&cluster, &certificates, name));
+    let (_, index) = ops.events("subject=$expire", None).await.operation().await;
+    let order = billing.append("orders/1", "placed").await;
+
+    let full_filter = vec!["subject=orders/1"; FILTERS_MAX - 1].join("&");
+    for (path, status) in [
+        ("operations?subject=$expire".to_owned(), 403),
+        ("operations?prefix=$expire".to_owned(), 403),
+        (format!("operations/{index}"), 403),
+        ("subjects?prefix=$expire&data=true".to_owned(), 403),
+        ("subjects?prefix=$&data=true".to_owned(), 200),
+        ("operations?prefix=$ex".to_owned(), 200),
+        (format!("operations?prefix=$&{full_filter}"), 200),
+        (
+            format!("operations?prefix=$&{full_filter}&follow=true&to={order}"),
+            200,
+        ),
+    ] {
+        for (client, expected) in [(&ops, (200, true)), (&billing, (status, false))] {
+            let response = client.get(&format!("/v1/{path}")).await;
+            let has_rule = String::from_utf8_lossy(&response.body).contains(RULE);
+            assert_eq!((response.status, has_rule), expected, "{path}");
+        }
+    }
+    assert!(billing.get("/v1/operations?prefix=$").await.lines().is_empty());
+    let mut events = billing.events("prefix=$&prefix=orders/", None).await;
+    assert_eq!(events.operation().await.1, order);
+    for (client, name, has_rule) in [(&ops, "full", true), (&billing, "limited", false)] {
+        let settings = json!({"prefixes": ["$"], "start": "first"});
+        let consumer = ConsumerHttpClient::new(client, name).create(settings).await;
+        let lease = consumer.lease("max=1").await.to_string();
+        assert_eq!(lease.contains(RULE), has_rule, "{lease}");
     }
 }
