@@ -240,6 +240,33 @@ fn cutoff_that_overtakes_a_watch_ends_it_although_the_tail_has_the_operation() {
     }
 }
 
+/// A member that learns a cutoff ahead of its backlog limits it to its commit index, where the operation may be kept.
+#[test]
+fn running_watch_gets_nothing_expired_from_a_backlog() {
+    for prefixes in [&[][..], &["jobs/", "orders/"]] {
+        with_log(async |process, reader| {
+            let mut strict = watch(reader, prefixes, 1, ExpiredReadPolicy::REJECT).await;
+            let mut skipping = watch(reader, prefixes, 1, ExpiredReadPolicy::SkipAll).await;
+            let mut orders = watch(reader, &["orders/"], 1, ExpiredReadPolicy::REJECT).await;
+            for cursor in [&mut strict, &mut skipping, &mut orders] {
+                drain(cursor).await.unwrap();
+            }
+            for commit in [LAST + 2, LAST + 4] {
+                expire(process, commit, 0);
+                let subjects = ["jobs/1", "orders/1"].map(str::to_owned);
+                process.commit(&subjects, &mut ChaCha8Rng::seed_from_u64(commit));
+                process.settled().await;
+                assert_eq!(drain(&mut skipping).await.unwrap(), [commit]);
+                assert_eq!(drain(&mut orders).await.unwrap(), [commit]);
+            }
+            assert!(matches!(
+                drain(&mut strict).await,
+                Err(LogReadError::Expired { .. })
+            ));
+        });
+    }
+}
+
 #[test]
 fn read_from_the_beginning_starts_again_if_it_has_sent_nothing() {
     with_log(async |process, reader| {
