@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use raftlog_expiry::EXPIRE_SUBJECT;
 use raftlog_proto::v1::{ConsumerCaller, PullResponse};
 use tonic::Status;
 
 use crate::audit::{AuditLog, ForceFlag};
 use crate::guard::AccessGuard;
 use crate::identity::CallerIdentity;
-use crate::prefixes::EXPIRE_SUBJECT;
 use crate::rejections::forbidden;
 use crate::rules::{Permission, TO_CONSUME, certificate_names};
 

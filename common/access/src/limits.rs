@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use raftlog_expiry::EXPIRE_SUBJECT;
 use raftlog_proto::v1;
 use tonic::Status;
 
 use crate::audit::AuditLog;
 use crate::identity::CallerIdentity;
-use crate::prefixes::EXPIRE_SUBJECT;
 use crate::rejections::forbidden;
 use crate::rules::{GrantedPermissions, Permission};
 

@@ -1,13 +1,12 @@
 //! The subjects for which rules with `prefixes` give a permission.
 
+use raftlog_expiry::EXPIRE_SUBJECT;
 use raftlog_proto::SUBJECT_BYTES_MAX;
 
-/// Its operations name the prefixes of all clients, so a limited client never gets their data.
-pub(crate) const EXPIRE_SUBJECT: &str = "$expire";
 /// The subjects that only servers write, and that a rule with prefixes can cover.
 const GRANTABLE_RESERVED_SUBJECTS: [&str; 3] = ["$erase", "$invalid-output", "$tick"];
 
-/// The prefixes that select the same subjects as this one, except `$expire`.
+/// The prefixes that select the same subjects as this one, except `$expire`, whose data name the prefixes of all clients.
 pub(crate) fn without_expiry(prefix: &str) -> Vec<String> {
     if !EXPIRE_SUBJECT.starts_with(prefix) {
         return vec![prefix.to_owned()];

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use raftlog_expiry::EXPIRE_SUBJECT;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::streams::loads::PartialReadManyOutcomes;
 use raftlog_proto::FILTERS_MAX;
@@ -12,7 +13,7 @@ use tonic::{Code, Status};
 
 use crate::identity::CallerIdentity;
 use crate::limits::PrefixAccessLimits;
-use crate::prefixes::{EXPIRE_SUBJECT, without_expiry};
+use crate::prefixes::without_expiry;
 use crate::rules::Permission;
 
 /// How much a replicator may reveal in its response to an authorized call.

@@ -59,6 +59,11 @@ pub fn declared() -> impl Iterator<Item = &'static MetricDeclaration> {
     inventory::iter::<MetricDeclaration>()
 }
 
+/// A count or a size as the value of a gauge. It saturates at `i64::MAX`.
+pub fn gauge_value(value: impl TryInto<i64>) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
+}
+
 /// Declares a struct of metrics, whose clones share their values. The doc comment of a field is its help text. A metric whose type has no
 /// default, such as a histogram, is created by the expression after `with`.
 #[macro_export]

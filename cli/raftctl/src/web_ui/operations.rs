@@ -10,6 +10,7 @@ use anyhow::bail;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
 use raftlog_health::{NodeObservation, member};
 use raftlog_proto::{reason, v1::LoggedOperation};
+use raftlog_replicate_log::{erasure::ERASE_SUBJECT, expiry::EXPIRE_SUBJECT};
 use raftlog_web_ui::UiOperation;
 use tokio::task::JoinSet;
 
@@ -133,7 +134,7 @@ impl UiOperationReader {
             (first..=last).partition(|index| operations.iter().any(|operation| operation.index == *index));
         let added = self.read_each(endpoint, &new).await;
         let removes_others =
-            |operation: &UiOperation| ["$erase", "$expire"].contains(&operation.subject.as_str());
+            |operation: &UiOperation| [ERASE_SUBJECT, EXPIRE_SUBJECT].contains(&operation.subject.as_str());
         // An operation that could not be read may remove others too.
         if added.len() < new.len() || added.iter().any(removes_others) {
             operations = self.read_each(endpoint, &old).await;

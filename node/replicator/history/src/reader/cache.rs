@@ -11,6 +11,7 @@ use lru::LruCache;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_metrics::gauge_value;
 use raftlog_raft::ids::OperationIndex;
 
 use super::preencoded::PreencodedOperation;
@@ -161,10 +162,6 @@ impl OperationCache {
     fn contents(&self) -> MutexGuard<'_, OperationCacheContents> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn gauge_value(bytes: usize) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

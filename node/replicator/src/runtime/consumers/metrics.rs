@@ -11,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{Atomic, Gauge};
 use prometheus_client::registry::Registry;
 use raftlog_consumers::{Request, pool_places_per_consumer};
+use raftlog_metrics::gauge_value;
 use raftlog_proto::v1::{Consumer, ConsumerLimit, ConsumerStall, ConsumerStatus, LeaseAction};
 use raftlog_time::UnixMicros;
 
@@ -237,8 +238,4 @@ fn set<L: Clone + Hash + Eq, N, A: Atomic<N> + Default>(
         Some(value) => _ = family.get_or_create(labels).set(value),
         None => _ = family.remove(labels),
     }
-}
-
-pub(super) fn gauge_value(value: impl TryInto<i64>) -> i64 {
-    value.try_into().unwrap_or(i64::MAX)
 }

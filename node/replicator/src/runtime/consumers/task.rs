@@ -11,6 +11,7 @@ use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ExpiryEffect, ExpiryQueryId,
     ExpiryQueryResult, Request, Response,
 };
+use raftlog_metrics::gauge_value;
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, ReplicatorProgress};
@@ -22,7 +23,6 @@ use tracing::warn;
 
 use super::calls::{administrator, new_call};
 use super::events::{ConsumerCallResponder, ConsumerTaskEvent, NodeStreamSenders};
-use super::metrics::gauge_value;
 use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
 /// After one event, the task takes up to this many more that are already waiting, before it polls the core.

@@ -9,4 +9,4 @@ mod tests;
 
 pub use cutoffs::{CUTOFFS_MAX, ExpiryCutoffs};
 pub use raftlog_expiry::*;
-pub use record::{AnnouncedRule, EXPIRE_SUBJECT, ExpiryRecord};
+pub use record::{AnnouncedRule, ExpiryRecord};

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{ExpiryCutoffs, ExpiryRule, ExpiryRules};
 
-/// The subject of the operations that announce rules and move cutoffs. Only a leader appends them.
-pub const EXPIRE_SUBJECT: &str = "$expire";
-
 /// The whole state of expiry. The latest record replaces all earlier records.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ExpiryRecord {
