@@ -149,6 +149,12 @@ impl ReadCursor {
             .unwrap_or_default()
     }
 
+    /// Whether a guarded read selects subjects of a prefix that has a cutoff.
+    pub fn overlaps_cutoff(&self) -> bool {
+        let guard = self.guard.as_ref();
+        guard.is_some_and(|guard| guard.highest_of(&self.reader.cutoffs()) > OperationIndex(0))
+    }
+
     /// The operation to continue with.
     pub fn next(&self) -> OperationIndex {
         self.next

@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between the attempts of a watch that waits for its first contact.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 /// A watch ends after this time without contact: longer than an election.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A watch that began without contact ends after this time. If no replicator has contact, clients change replicators at this pace. It
 /// exceeds the 15 s after which the client library stops retrying, unless a stream has lasted as long.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,6 +57,12 @@ impl LeaderContactMonitor {
         async move { matches!(handle.read_index().await, Ok(Ok(_))) }
     }
 
+    async fn last_contact(&self) -> Instant {
+        let is_recent = |check: Instant| check.elapsed() < CHECK_INTERVAL;
+        let checks = latest_check(&self.checks, is_recent, || self.probe_leader()).await;
+        checks.contact
+    }
+
     /// Succeeds if a leader confirms that this replicator has every operation, and so every erasure, from before this call.
     pub(in crate::runtime) async fn confirm(&self) -> Result<(), Status> {
         let called = Instant::now();
@@ -76,14 +82,22 @@ impl LeaderContactMonitor {
         }
     }
 
+    /// Waits until a check has succeeded within [`CONTACT_TIMEOUT`], and returns its time.
+    pub(super) async fn confirmed_recently(&self) -> Instant {
+        loop {
+            let contact = self.last_contact().await;
+            if contact.elapsed() < CONTACT_TIMEOUT {
+                return contact;
+            }
+            sleep(CONFIRM_INTERVAL).await;
+        }
+    }
+
     /// Waits until a watch that began at `began` should continue at another replicator. `received` is the time of its last
     /// operation, which proves contact as well. Returns the status that ends it.
     pub(in crate::runtime) async fn lost(&self, began: Instant, received: Option<Instant>) -> Status {
         loop {
-            let is_recent = |check: Instant| check.elapsed() < CHECK_INTERVAL;
-            let contact = latest_check(&self.checks, is_recent, || self.probe_leader())
-                .await
-                .contact;
+            let contact = self.last_contact().await;
             let contact = received.map_or(contact, |received| contact.max(received));
             let silence = contact.elapsed();
             if is_lost(silence, began.elapsed()) {

@@ -178,8 +178,7 @@ impl OperationLogService {
     async fn check_erasures(&self, watch: &WatchRequest, from: OperationIndex) -> Result<bool, Status> {
         let may_lack_removal = self.handle.may_lack_erasure()
             || expired_reads::overlaps_cutoff(watch, &self.spawner.reader.cutoffs());
-        // An archive applies erasures itself, and needs the last operations most when the majority is lost.
-        if watch.allow_stale || watch.until_current || watch.archiver || !may_lack_removal {
+        if !needs_recent_removals(watch) || !may_lack_removal {
             return Ok(false);
         }
         match self.spawner.contact.confirm().await {
@@ -219,6 +218,12 @@ impl OperationLogService {
         let message = "the operation is outside the prefixes of the client";
         Err(status(Code::PermissionDenied, reason::FORBIDDEN, message))
     }
+}
+
+/// Whether a leader has to confirm the erasures and cutoffs for a watch. An archive applies them itself, and needs the last operations most
+/// when the majority is lost.
+fn needs_recent_removals(watch: &WatchRequest) -> bool {
+    !(watch.allow_stale || watch.until_current || watch.archiver)
 }
 
 /// The read index that the leader confirms, once it is committed here.
@@ -288,6 +293,7 @@ impl OperationLog for OperationLogService {
         let cursor = cursor.guarded(guard).await?;
         let call = ReadStreamOptions {
             awaits_leader,
+            needs_recent_cutoffs: needs_recent_removals(&request),
             archiver,
             watch: Some(watchers.watch(peer, from)),
             token,

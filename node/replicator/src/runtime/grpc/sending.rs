@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 use crate::runtime::grpc::archivers::ArchiverWatch;
-use crate::runtime::grpc::contact::LeaderContactMonitor;
+use crate::runtime::grpc::contact::{CONTACT_TIMEOUT, LeaderContactMonitor};
 use crate::runtime::grpc::message::OutgoingReadMessage;
 use crate::runtime::grpc::watchers::{WatchRegistration, WatcherRegistry};
 
@@ -52,6 +52,8 @@ pub(super) struct ReadStreamOptions {
     pub(super) is_unchecked: bool,
     /// The watch gets no operation until a leader has confirmed that this replicator has all erasures.
     pub(super) awaits_leader: bool,
+    /// The watch pauses while this replicator may lack a later cutoff of its filter.
+    pub(super) needs_recent_cutoffs: bool,
     /// The call gets a message whenever it has been idle for some time.
     pub(super) keep_alive: bool,
     /// The call gets at least one message, which shows the client that its filter, time, `limit` or `last` was not ignored.
@@ -73,6 +75,8 @@ struct ReadStreamTask {
     /// The generation of the cutoffs before that step.
     expiry_generation: u64,
     began: Instant,
+    /// When a leader last confirmed the cutoffs to this task, or else when the call began.
+    confirmed_at: Instant,
     /// When that message, or else the call, began.
     sent_at: Instant,
 }
@@ -95,6 +99,7 @@ impl ReadStreamSpawner {
             last_erasure: OperationIndex(0),
             expiry_generation: 0,
             began: Instant::now(),
+            confirmed_at: Instant::now(),
             sent_at: Instant::now(),
         };
         slot.spawn(sending.run());
@@ -140,6 +145,9 @@ impl ReadStreamTask {
             self.options.awaits_leader = false;
         }
         loop {
+            if self.may_lack_cutoff() {
+                Box::pin(self.await_cutoffs()).await?;
+            }
             self.last_erasure = *self.spawner.reader.log().last_erasure().borrow();
             self.expiry_generation = self.spawner.reader.expiry_generation();
             let step = self.cursor.step().await;
@@ -192,6 +200,26 @@ impl ReadStreamTask {
             self.last_erasure = *sender.reader.log().last_erasure().borrow();
             self.send(None).await?;
         }
+    }
+
+    /// New operations do not show that a member is current: they may be a backlog, whose `$expire` is still to come.
+    fn may_lack_cutoff(&self) -> bool {
+        self.options.needs_recent_cutoffs
+            && self.cursor.overlaps_cutoff()
+            && self.confirmed_at.elapsed() >= CONTACT_TIMEOUT
+    }
+
+    async fn await_cutoffs(&mut self) -> Result<(), Status> {
+        let sender = Arc::clone(&self.spawner);
+        self.confirmed_at = loop {
+            tokio::select! {
+                biased;
+                confirmed_at = sender.contact.confirmed_recently() => break confirmed_at,
+                idle = self.idle(None) => idle?,
+            }
+            self.send(None).await?;
+        };
+        Ok(())
     }
 
     /// Waits until the operation of a token is known to be in this log.

@@ -32,7 +32,6 @@ pub(super) struct HttpLogReadOptions {
     /// The response begins with this many of the last operations. It can be 0 only if the response follows the log.
     pub(super) last: Option<u64>,
     pub(super) follows: bool,
-    stale: bool,
     /// Present if the calls to the replicator continue an earlier call, by this response or by the client.
     pub(super) expired_through: Option<u64>,
     pub(super) expiry_checksum: u64,
@@ -46,6 +45,8 @@ pub(super) struct ReadFilterAndFormat {
     subjects: Vec<String>,
     prefixes: Vec<String>,
     skips_expired: bool,
+    /// A stale watch may return expired operations, so it must not feed other responses.
+    stale: bool,
     pub(super) format: ReadResponseFormat,
     /// The IDs of events depend on the visibility, so a limited client never shares a feed with an unlimited one.
     visibility: AuthorizedReadScope,
@@ -62,6 +63,7 @@ impl HttpLogReadOptions {
             subjects: parameters::READ_SUBJECTS.get(&query),
             prefixes: parameters::READ_PREFIXES.get(&query),
             skips_expired: parameters::SKIP_EXPIRED.get(&query)?,
+            stale: parameters::STALE.get(&query)?,
             format,
             visibility: AuthorizedReadScope::Limited,
         };
@@ -85,7 +87,6 @@ impl HttpLogReadOptions {
             limit: parameters::READ_LIMIT.get(&query)?,
             last: parameters::READ_LAST.get_at_least(&query, last_min)?,
             follows,
-            stale: parameters::STALE.get(&query)?,
             expired_through: parameters::EXPIRED_THROUGH.get(&query)?,
             expiry_checksum: parameters::EXPIRY_CHECKSUM.get(&query)?.unwrap_or_default(),
             resumed: resumed.transpose()?.flatten(),
@@ -137,7 +138,7 @@ impl HttpLogReadOptions {
             skip_expired: self.view.skips_expired,
             expired_through: self.expired_through,
             expiry_checksum: self.expiry_checksum,
-            allow_stale: self.stale,
+            allow_stale: self.view.stale,
             subjects: self.view.subjects.clone(),
             subject_prefixes: self.view.prefixes.clone(),
             ..Default::default()
@@ -147,7 +148,7 @@ impl HttpLogReadOptions {
     /// The request for the operations that are committed now.
     pub(super) fn read(&self) -> v1::ReadRequest {
         v1::ReadRequest {
-            allow_stale: self.stale,
+            allow_stale: self.view.stale,
             expired_through: self.expired_through,
             expiry_checksum: self.expiry_checksum,
             limit: self.limit.unwrap_or_default(),

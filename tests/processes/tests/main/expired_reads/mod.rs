@@ -5,18 +5,23 @@ mod grpc;
 mod http;
 mod sdks;
 
+use processes::address::ServiceAddress;
 use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::drivers::BuiltSdkTestDriver;
 use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
-use raftlog_proto::v1::{LoggedOperation, WatchRequest};
+use raftlog_proto::v1::{LoggedOperation, WatchRequest, WatchResponse};
+use raftlog_proto::{OPERATION_BYTES_MAX, error::reason_of, reason};
 use serde_json::json;
+use tonic::{Status, Streaming};
 
 use crate::consumers::ConsumerHttpClient;
 use crate::http_api::client::TestHttpClient;
 
 const ORIGIN: &str = "http://shop.example";
+/// These large operations exceed the window of a stream that is not read.
+const BACKLOG_OPERATIONS: usize = 16;
 
 /// A log with an order, three expired jobs, another order, and a job that a consumer has not finished.
 struct ExpiredJobsFixture {
@@ -152,14 +157,40 @@ async fn only_a_watch_of_expiring_subjects_needs_a_leader() {
     let mut cluster = start_event_store(&[]).await;
     let http = TestHttpClient::at(cluster.address(1));
     wait_until_expired(&http, http.append("jobs/a", "gone").await).await;
+    for _ in 0..BACKLOG_OPERATIONS {
+        http.append("orders/1", vec![b'x'; OPERATION_BYTES_MAX / 2]).await;
+    }
+    let at = cluster.replicator_address(1);
+    let unread = watch(at, &["jobs/", "orders/"]).await.unwrap();
+    let idle = watch(at, &["jobs/"]).await.unwrap();
+    // The start of a further watch is a contact with the leader. Without any, the others would take much longer to end.
+    watch(at, &["jobs/"]).await.unwrap();
     cluster.node(1).kill().await;
-    let mut client = api::operation_log(cluster.replicator_address(1));
     for (prefix, begins) in [("orders/", true), ("jobs/", false)] {
-        let request = WatchRequest {
-            subject_prefixes: vec![prefix.to_owned()],
-            ..Default::default()
-        };
-        assert_eq!(client.watch(request).await.is_ok(), begins, "{prefix}");
+        assert_eq!(watch(at, &[prefix]).await.is_ok(), begins, "{prefix}");
+    }
+    assert_eq!(count_until_contact_is_lost(idle).await, 0);
+    assert!(count_until_contact_is_lost(unread).await < BACKLOG_OPERATIONS);
+}
+
+async fn watch(at: ServiceAddress, prefixes: &[&str]) -> Result<Streaming<WatchResponse>, Status> {
+    let request = WatchRequest {
+        subject_prefixes: prefixes.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    };
+    api::call(api::operation_log(at).watch(request)).await
+}
+
+async fn count_until_contact_is_lost(mut watch: Streaming<WatchResponse>) -> usize {
+    let mut count = 0;
+    loop {
+        match watch.message().await {
+            Ok(message) => count += message.unwrap().operations.len(),
+            Err(status) => {
+                assert_eq!(reason_of(&status).unwrap(), reason::NO_LEADER);
+                return count;
+            }
+        }
     }
 }
 
