@@ -8,6 +8,7 @@ use raftlog_history::DamagedChunk;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::RetainedHistory;
+use raftlog_storage::DataFileName;
 
 use super::processes::PodProcessKind;
 use super::recovery::SurvivingNodeDisk;
@@ -96,6 +97,19 @@ impl SimCluster {
             || self.pods[&number]
                 .member
                 .is_some_and(|member| self.can_do_without(member))
+    }
+
+    /// The last chunk that a new file covers is still on disk. A crash would show its loss too, but seldom comes in that short time.
+    pub(super) fn check_replacement(&mut self, number: NodeNumber, new: DataFileName) {
+        let disk = &self.pods[&number].replicator_disk;
+        if !self.options.expires || self.kept_after.is_none() || disk.is_corrupt() {
+            return;
+        }
+        let end = |file: DataFileName| DataFileName::parse_chunk(&file.to_string()).map(|(_, last)| last);
+        let has_original = disk.content.names().into_iter().any(|old| end(old) == end(new));
+        self.record_check(check_invariant(has_original, READABLE, || {
+            format!("replicator {number} has removed a chunk before {new} is on disk")
+        }));
     }
 
     /// Empties a replicator with a damaged chunk. Damage is a violation unless the disk has rotted.

@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorStreamEvent};
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{HistoryForkPoint, RecoveryReexecutionPolicy, keep_shared};
-use raftlog_planted::without_bug;
+use raftlog_planted::{Bug, planted_bug, with_bug, without_bug};
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
@@ -388,8 +388,11 @@ impl SimRecoveredMember {
             } else {
                 RecoveryReexecutionPolicy::Kept
             };
+            let bug = planted_bug().filter(|bug| *bug == Bug::CutoffsBeyondFork);
             let mut keep = |new: &mut MemoryDisk| {
-                without_bug(|| keep_shared(&mut old, new, fork, executions, &mut |_| false))
+                with_bug(bug, || {
+                    keep_shared(&mut old, new, fork, executions, &mut |_| false)
+                })
             };
             self.replicator_disk
                 .limit_to(1 << self.random.random_range(8..24));

@@ -251,7 +251,10 @@ impl SimCluster {
     fn submit_to_replicator_disk(&mut self, number: NodeNumber, id: DiskOpId, op: DiskIoOp) {
         match op {
             DiskIoOp::Create { file, .. } if is_chunk(file) => self.count(CoveragePoint::ChunkWritten),
-            DiskIoOp::Replace { file, .. } if is_chunk(file) => self.count(CoveragePoint::ChunkReplaced),
+            DiskIoOp::Replace { file, .. } if is_chunk(file) => {
+                self.count(CoveragePoint::ChunkReplaced);
+                self.check_replacement(number, file);
+            }
             DiskIoOp::Remove { file } if is_chunk(file) => self.count(CoveragePoint::ChunkRemoved),
             _ => {}
         }
