@@ -9,11 +9,10 @@ use bytes::Bytes;
 use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::MalformedReplicationMessage;
-use crate::expiry::{ExpiryRecord, ExpiryReviewRequest};
+use crate::expiry::{ExpiryRecord, ExpiryReviewRequest, decode_record};
 
 /// A message about consumers from a node to its replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,17 +103,11 @@ impl ConsumerStateDeltaCheckpoint {
     }
 
     pub(crate) fn decode(checkpoint: v1::ConsumersCheckpoint) -> Result<Self, MalformedReplicationMessage> {
-        let expiry = ExpiryRecord::decode(OperationIndex::MAX, &checkpoint.expiry);
-        if expiry.is_none() && !checkpoint.expiry.is_empty() {
-            return Err(MalformedReplicationMessage(
-                "the proposed $expire operation is invalid",
-            ));
-        }
         Ok(Self {
             epoch: checkpoint.epoch,
             changes: decode(checkpoint.changes)?,
             is_last: checkpoint.last,
-            expiry: expiry.map(Arc::new),
+            expiry: decode_record(&checkpoint.expiry)?.map(Arc::new),
         })
     }
 }

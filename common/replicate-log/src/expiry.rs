@@ -21,8 +21,12 @@ pub struct ExpiryReviewRequest {
     pub time: UnixMicros,
     /// No cutoff moves for this long, because the node has started recently or the log time has jumped.
     pub wait: Duration,
-    /// The leader's commit index.
+    /// The review ends at this committed operation. It is the leader's last, unless a full disk holds the replicator back.
     pub commit: OperationIndex,
+    /// The last committed record, if that is after `commit`. Each of its rules has the time of its announcement.
+    pub later_record: Option<ExpiryRecord>,
+    /// The cutoffs that members have reported. After a recovery, they may be higher than those in the log.
+    pub member_cutoffs: ExpiryCutoffs,
     /// The node would append no `$expire` operation now.
     pub is_blocked: bool,
 }
@@ -37,6 +41,12 @@ impl ExpiryReviewRequest {
             wait_micros: micros(self.wait),
             commit_index: self.commit.0,
             blocked: self.is_blocked,
+            later_record: self
+                .later_record
+                .as_ref()
+                .map(|record| record.encode().into())
+                .unwrap_or_default(),
+            member_cutoffs: self.member_cutoffs.encode().into(),
         }
     }
 
@@ -48,9 +58,26 @@ impl ExpiryReviewRequest {
             time: UnixMicros(request.time_micros),
             wait: Duration::from_micros(request.wait_micros),
             commit: OperationIndex(request.commit_index),
+            later_record: decode_record(&request.later_record)?,
+            member_cutoffs: decode_cutoffs(&request.member_cutoffs)?,
             is_blocked: request.blocked,
         })
     }
+}
+
+/// An empty field has no record.
+pub(crate) fn decode_record(field: &[u8]) -> Result<Option<ExpiryRecord>, MalformedReplicationMessage> {
+    if field.is_empty() {
+        return Ok(None);
+    }
+    let record = ExpiryRecord::decode(OperationIndex::MAX, field);
+    record
+        .map(Some)
+        .ok_or(MalformedReplicationMessage("an $expire operation is invalid"))
+}
+
+pub(crate) fn decode_cutoffs(field: &[u8]) -> Result<ExpiryCutoffs, MalformedReplicationMessage> {
+    ExpiryCutoffs::decode(field).ok_or(MalformedReplicationMessage("the cutoffs of expiry are invalid"))
 }
 
 impl LogOperation {

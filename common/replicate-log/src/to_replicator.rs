@@ -6,6 +6,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 use raftlog_raft::ids::{OperationIndex, Term};
 
+use crate::expiry::{ExpiryCutoffs, decode_cutoffs};
 use crate::{
     CommittedParkedOperations, ConsumersControl, CopiedOperations, ExecutorSnapshotDescriptor, LogOperation,
     MalformedReplicationMessage, OperationPosition, PackedOperations, packed,
@@ -37,6 +38,8 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
     Copied(CopiedOperations),
     /// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
     RejectOldArchivers,
+    /// Committed cutoffs. While a disk is full, they come ahead of their `$expire` operation, which may wait for the space that they free.
+    Cutoffs(ExpiryCutoffs),
     /// Feature level 5 is committed, so a replicator that keeps all operations stores them in chunks. Sent once on each stream.
     SealHistory {
         /// The node keeps all operations. If both do, the replicator promises that; if neither does, its promise ends.
@@ -146,6 +149,7 @@ impl ToReplicator<PackedOperations> {
                 execute_after: execute_after.0,
             }),
             Self::Copied(copied) => Message::Copied(copied.into()),
+            Self::Cutoffs(cutoffs) => Message::Cutoffs(cutoffs.encode().into()),
             Self::RejectOldArchivers => Message::RejectOldArchivers(true),
             Self::SealHistory { retain_all } => Message::SealHistory(v1::SealHistory { retain_all }),
             Self::Parking(parking) => Message::Parking(parking.encode()),
@@ -206,6 +210,7 @@ impl ToReplicator {
                 execute_after: OperationIndex(leading.execute_after),
             }),
             Message::Copied(copied) => Self::Copied(copied.into()),
+            Message::Cutoffs(cutoffs) => Self::Cutoffs(decode_cutoffs(&cutoffs)?),
             Message::RejectOldArchivers(_) => Self::RejectOldArchivers,
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
             Message::Parking(parking) => Self::Parking(CommittedParkedOperations::decode(parking)?),

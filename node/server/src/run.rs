@@ -65,6 +65,7 @@ use crate::replicator::comparison::DivergenceCheckTask;
 use crate::replicator::copier::HistoryCopyClient;
 use crate::replicator::hashes::{OperationHashClient, OptionalReplicatorClient};
 use crate::replicator::link::ReplicatorConnectionTask;
+use crate::replicator::member_cutoffs;
 use crate::replicator::member_history::HistoryRequestRouter;
 use crate::replicator::results::ExecutionResultWaiters;
 use crate::replicator::subjects::SubjectLookupClient;
@@ -418,6 +419,11 @@ fn start(
         tokio::spawn(announcer(&shared).run()),
         tokio::spawn(archiver_reports::run(
             shared.core.clone(),
+            shared.addresses.dialer.clone(),
+        )),
+        tokio::spawn(member_cutoffs::run(
+            shared.core.clone(),
+            Arc::clone(&shared.history),
             shared.addresses.dialer.clone(),
         )),
         tokio::spawn(dns_refresh::run(

@@ -1,9 +1,10 @@
-//! The six requests that a replicator serves from its committed history, for its own node or for another member.
+//! The requests that a replicator serves from its committed history, for its own node or for another member.
 //!
 //! On the wire, all of them are a [`v1::HistoryQuestion`], and all responses are a [`v1::HistoryPart`]. Only this module knows which fields
 //! of those messages belong to which request.
 
 mod copy;
+mod cutoffs;
 mod erasure;
 mod search;
 #[cfg(test)]
@@ -11,10 +12,11 @@ mod tests;
 
 use raftlog_proto::v1;
 use raftlog_proto::v1::history_question::Wanted;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_time::UnixMicros;
 
 pub use copy::CopyOperationsRequest;
+pub use cutoffs::MemberCutoffsRequest;
 pub use erasure::{ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest};
 pub use search::{
     FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
@@ -51,6 +53,8 @@ pub enum AnyHistoryRequest {
     ErasureRange(ErasureRangeRequest),
     /// Reports the progress of an erasure.
     ErasureProgress(ErasureProgressRequest),
+    /// Reports the cutoffs of expiry.
+    MemberCutoffs(MemberCutoffsRequest),
 }
 
 impl AnyHistoryRequest {
@@ -69,6 +73,9 @@ impl AnyHistoryRequest {
                 to: range?.to,
             }),
             Wanted::Copy(_) => Self::CopyOperations(CopyOperationsRequest { from, to }),
+            Wanted::CutoffsInCluster(cluster) => Self::MemberCutoffs(MemberCutoffsRequest {
+                cluster: ClusterId::new(cluster)?,
+            }),
             Wanted::ErasureRange(erasure) => Self::ErasureRange(ErasureRangeRequest { erasure }),
             Wanted::Erasure(erasure) => Self::ErasureProgress(ErasureProgressRequest { erasure, commit: to }),
         })

@@ -103,6 +103,20 @@ fn messages_keep_their_released_bytes() {
         member: v1::MemberErasure::default(),
     };
     check_response(&progress, response, b"\x08\x05\x32\x00");
+
+    let cutoffs = MemberCutoffsRequest {
+        cluster: ClusterId::new(7).unwrap(),
+    };
+    check_request(
+        &cutoffs,
+        AnyHistoryRequest::MemberCutoffs,
+        b"\x59\x07\0\0\0\0\0\0\0",
+    );
+    check_response(
+        &cutoffs,
+        [("a", THROUGH)].into_iter().collect(),
+        b"\x3a\x07{\"a\":5}",
+    );
 }
 
 #[test]

@@ -19,6 +19,9 @@ pub struct ReplicatorCoreConfig {
     pub fetches_max: usize,
     /// Maximum number of reads that wait for their read index. Further reads are rejected.
     pub read_indexes_max: usize,
+    /// Maximum size of the node's messages that an event store defers on a full disk. It has to exceed the node's window of about 5 MiB,
+    /// whose operations take more memory once they are decoded.
+    pub deferred_bytes_max: usize,
 }
 
 impl ReplicatorCoreConfig {
@@ -31,6 +34,7 @@ impl ReplicatorCoreConfig {
             client_port: 0,
             fetches_max: 192,
             read_indexes_max: 1024,
+            deferred_bytes_max: 64 << 20,
         }
     }
 }

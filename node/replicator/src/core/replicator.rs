@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{
-    ExecutionCore, ExecutionCoreAccess, ExecutorEvent, ExecutorRequest, PARKING_FILES, ParkedOperationsCore,
+    ExecutionCore, ExecutionCoreAccess, ExecutorEvent, ExecutorKind, ExecutorRequest, PARKING_FILES,
+    ParkedOperationsCore,
 };
 use raftlog_history::{
     DiskReadPurpose, LogStorageNotice, ReplicatorDurableState, ReplicatorLog, ReplicatorLogDiskEvent,
@@ -28,6 +29,7 @@ use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice}
 use super::event::{ReadIndexId, ReplicatorCoreEvent};
 use super::node_stream::NodeConnectionState;
 use super::node_stream::admission::NodeAdmissionCheck;
+use super::node_stream::deferred::DeferredNodeMessages;
 use super::node_stream::feed::FeedRejection;
 use super::requests::{PendingOperationFetches, ReadIndexWaiters};
 use super::status::{ReplicatorCoreStatus, ReplicatorReadiness};
@@ -41,6 +43,7 @@ pub struct ReplicatorCore {
     execution: ExecutionCore,
     parking: ParkedOperationsCore,
     link: NodeConnectionState,
+    deferred: DeferredNodeMessages,
     fetches: PendingOperationFetches,
     read_indexes: ReadIndexWaiters,
     phase: ReplicatorPhase,
@@ -85,6 +88,7 @@ impl ReplicatorCore {
             execution: ExecutionCore::new(config.execution.clone(), state.executed, state.mark),
             parking: ParkedOperationsCore::open(&config.execution, disk, &state)?,
             link: NodeConnectionState::default(),
+            deferred: DeferredNodeMessages::default(),
             fetches: PendingOperationFetches::new(&config),
             read_indexes: ReadIndexWaiters::new(&config),
             phase: ReplicatorPhase::Running,
@@ -108,19 +112,10 @@ impl ReplicatorCore {
             // The stream has ended or was replaced.
             ReplicatorCoreEvent::Received { stream, .. } | ReplicatorCoreEvent::NodeClosed { stream }
                 if self.link.stream() != Some(stream) => {}
-            ReplicatorCoreEvent::Received { stream, message } => match self.received(stream, message) {
-                Ok(()) => {}
-                Err(FeedRejection::Protocol(what)) => {
-                    let node = self.config.log.node;
-                    let rejection = NodeStreamRejection::Protocol {
-                        node,
-                        what: what.to_string(),
-                    };
-                    self.close_stream(rejection.clone());
-                    self.link.refused(rejection);
-                }
-                Err(FeedRejection::Fatal(why)) => self.end(ReplicatorCoreEffect::Fatal(why)),
-            },
+            ReplicatorCoreEvent::Received { message, .. } if self.has_to_defer(&message) => {
+                self.deferred.push(message);
+            }
+            ReplicatorCoreEvent::Received { stream, message } => self.apply_message(stream, message),
             ReplicatorCoreEvent::NodeClosed { .. } => _ = self.take_stream(),
             ReplicatorCoreEvent::Disk(STORE_IDENTITY, outcome) => {
                 if let Err(error) = self.pairing.stored(outcome) {
@@ -137,6 +132,7 @@ impl ReplicatorCore {
                     for event in events {
                         self.log_event(event);
                     }
+                    self.apply_deferred();
                 }
                 Err(error) => self.end(ReplicatorCoreEffect::Fatal(error.to_string())),
             },
@@ -173,6 +169,7 @@ impl ReplicatorCore {
                 }
                 self.log.write(&self.durable_state());
                 self.parking.woken(&mut self.effects);
+                self.apply_deferred();
             }
             ReplicatorCoreEvent::Stop => {
                 self.phase = ReplicatorPhase::Stopping;
@@ -197,8 +194,23 @@ impl ReplicatorCore {
 
     /// Whether the core takes more messages from the node. It does not while too much waits for the disk or
     /// the executor, or while a complete snapshot waits. Until then, messages stay in the stream, whose flow
-    /// control stops the node.
+    /// control stops the node. An event store with a full disk takes them nevertheless, and defers the operations.
     pub fn accepts_feed(&self) -> bool {
+        if self.is_deferring() {
+            self.deferred.bytes() < self.config.deferred_bytes_max
+        } else {
+            self.can_apply_messages()
+        }
+    }
+
+    fn is_deferring(&self) -> bool {
+        let lacks_space = self.log.is_disk_full() && !self.log.has_room();
+        let is_event_store = self.log.retains_all() && self.config.execution.executor == ExecutorKind::None;
+        let takes_snapshot = self.log.is_installing() || self.link.incoming().is_some();
+        !self.deferred.is_empty() || (lacks_space && is_event_store && !takes_snapshot)
+    }
+
+    fn can_apply_messages(&self) -> bool {
         let is_checked = self.execution.is_checked();
         let takes_chunk = self
             .link
@@ -335,7 +347,7 @@ impl ReplicatorCore {
             executing_operations: self.execution.operations(),
             parked: self.parking.counts(),
             waits_for_executor: self.waits_for_executor(),
-            unpersisted_bytes: writing.unpersisted_bytes(),
+            unpersisted_bytes: writing.unpersisted_bytes() + self.deferred.bytes(),
             cached_bytes: self.log.cached_bytes(),
             wal_bytes: wal.disk_bytes(),
             chunk_bytes: self.log.chunk_bytes(),
@@ -433,6 +445,11 @@ self.config.execution.executor)));
         let state = self.durable_state();
         let is_stopping = self.phase == ReplicatorPhase::Stopping;
         self.log.write_when_due(&state, is_stopping, &mut self.effects);
+        if !self.deferred.is_empty() && self.can_apply_messages() {
+            // Only an event may commit operations, because the driver publishes their erasures and cutoffs before it takes the effects.
+            self.log
+                .wake_for_write(self.log.is_disk_full(), &mut self.effects);
+        }
         self.log.evict();
         self.link.report(self.progress(), &mut self.effects);
         let on_disk = self.log.writing().durable_executed();
@@ -545,6 +562,41 @@ self.config.execution.executor)));
         }
     }
 
+    fn has_to_defer(&self, message: &ToReplicator) -> bool {
+        match message {
+            ToReplicator::Feed { .. } | ToReplicator::Copied(_) => self.is_deferring(),
+            // These depend on no earlier operation, and neither do the messages that the driver handles itself.
+            ToReplicator::Cutoffs(_) | ToReplicator::ReadIndexResponse { .. } => false,
+            _ => !self.deferred.is_empty(),
+        }
+    }
+
+    fn apply_deferred(&mut self) {
+        while self.phase == ReplicatorPhase::Running
+            && self.can_apply_messages()
+            && let Some(stream) = self.link.stream()
+            && let Some(message) = self.deferred.pop()
+        {
+            self.apply_message(stream, message);
+        }
+    }
+
+    fn apply_message(&mut self, stream: ReplicatorStreamId, message: ToReplicator) {
+        match self.received(stream, message) {
+            Ok(()) => {}
+            Err(FeedRejection::Protocol(what)) => {
+                let node = self.config.log.node;
+                let rejection = NodeStreamRejection::Protocol {
+                    node,
+                    what: what.to_string(),
+                };
+                self.close_stream(rejection.clone());
+                self.link.refused(rejection);
+            }
+            Err(FeedRejection::Fatal(why)) => self.end(ReplicatorCoreEffect::Fatal(why)),
+        }
+    }
+
     /// Handles a message on the open stream.
     fn received(&mut self, stream: ReplicatorStreamId, message: ToReplicator) -> Result<(), FeedRejection> {
         let has_started = self.link.started().is_some();
@@ -601,6 +653,12 @@ self.config.execution.executor)));
                 executed: self.execution.executed(),
                 query,
             }),
+            ToReplicator::Cutoffs(cutoffs) => {
+                // Unless both logs agree, the same indexes may stand for other operations.
+                if has_started && self.pairing.cluster() == self.link.peer().map(|(cluster, _)| cluster) {
+                    self.log.raise_cutoffs(&cutoffs);
+                }
+            }
             // The driver handles these itself.
             ToReplicator::ResultsWanted { .. }
             | ToReplicator::Consumers(_)
@@ -767,6 +825,7 @@ self.config.execution.executor)));
         let stream = self.link.stream()?;
         self.read_indexes.node_disconnected(&mut self.effects);
         self.link.close(&mut self.effects);
+        self.deferred = DeferredNodeMessages::default();
         self.execution.node_disconnected(&mut self.effects);
         self.parking.node_disconnected();
         self.parking.follow(&mut self.execution, &mut self.effects);
@@ -800,7 +859,7 @@ self.config.execution.executor)));
         self.phase != ReplicatorPhase::Running
             || self.is_restoring()
             || self.awaits_snapshot
-            || (self.execution.is_on_leader() && !self.accepts_feed())
+            || (self.execution.is_on_leader() && (self.is_deferring() || !self.can_apply_messages()))
     }
 
     fn execute_more(&mut self) {

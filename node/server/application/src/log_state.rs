@@ -13,6 +13,7 @@ use raftlog_raft::message::LogPosition;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::entry::{ClientSessionSequence, LogEntry, Payload};
+use crate::expiry::RecentExpiryRecords;
 use crate::feature_gate::FeatureGateState;
 use crate::keys::{IdempotencyDigest, IdempotencyKeyRecord};
 use crate::parked::ParkedOperationSet;
@@ -29,6 +30,7 @@ pub struct ReplicaLogState {
     undo: VecDeque<ReplicatedStateUndo>,
     older_responses: OlderSessionResponses,
     retained_keys: RetainedIdempotencyKeys,
+    expiry_records: RecentExpiryRecords,
     /// Number of sessions that entries have evicted.
     sessions_evicted: u64,
     /// Number of times that a session has forgotten responses for lack of memory.
@@ -42,6 +44,7 @@ impl RaftLogState for ReplicaLogState {
 
     fn new(replicated: ReplicatedState) -> Self {
         Self {
+            expiry_records: RecentExpiryRecords::after(replicated.operation_index),
             replicated,
             ..Self::default()
         }
@@ -86,6 +89,9 @@ impl RaftLogState for ReplicaLogState {
         if undo.recovered.is_some() {
             self.older_responses.clear();
         }
+        if self.replicated.feature_gate == FeatureGateState::Used {
+            self.expiry_records.apply(entry, self.replicated.time);
+        }
         self.undo.push_back(undo);
     }
 
@@ -104,12 +110,15 @@ impl RaftLogState for ReplicaLogState {
             self.older_responses.reverted(change);
         }
         self.replicated.revert(undo);
+        self.expiry_records
+            .truncate_after(self.replicated.operation_index);
         self.retained_keys
             .reverted(self.replicated.operation_index, &self.replicated.keys);
     }
 
     fn commit(&mut self, count: usize, through: LogIndex) {
         self.undo.drain(..count);
+        self.expiry_records.commit(through);
         while let Some(client_id) = self.replicated.sessions.forget_responses(through) {
             self.older_responses.remove(&client_id);
             self.session_responses_forgotten += 1;
@@ -220,6 +229,11 @@ impl ReplicaLogState {
     pub fn rejects_old_archivers(&self) -> bool {
         let first = self.undo.front();
         first.map_or(self.replicated.feature_gate, |undo| undo.feature_gate) == FeatureGateState::Used
+    }
+
+    /// The latest `$expire` operations.
+    pub fn expiry_records(&self) -> &RecentExpiryRecords {
+        &self.expiry_records
     }
 
     /// The committed execution progress mark.

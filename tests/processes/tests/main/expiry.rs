@@ -12,6 +12,21 @@ use crate::consumers::ConsumerHttpClient;
 use crate::expired_reads::wait_until_expired;
 use crate::http_api::client::TestHttpClient;
 
+const VOLUME_MEBIBYTES: u32 = 128;
+const JOB_BYTES: usize = 256 << 10;
+
+/// Appends a job that cannot be compressed.
+async fn append_noise(client: &TestHttpClient) -> Result<(), String> {
+    let mut noise = vec![0_u8; JOB_BYTES];
+    rand::fill(&mut noise[..]);
+    let response = client
+        .request("POST /v1/operations?subject=jobs/1", &[], noise)
+        .await;
+    (response.status == 200)
+        .then_some(())
+        .ok_or_else(|| format!("{response:?}"))
+}
+
 fn event_store(rules: &[&str]) -> TestClusterConfig {
     let flags = [&["--retain-all", "--expire-grace=0s"], rules].concat();
     let mut config = TestClusterConfig::quick().of(1).with_node_flags(&flags);
@@ -64,8 +79,6 @@ async fn consumer_without_workers_holds_back_one_rule_and_loses_operations_to_th
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn full_disk_heals_once_the_consumer_has_finished() {
-    const VOLUME_MEBIBYTES: u32 = 128;
-    const JOB_BYTES: usize = 256 << 10;
     let volumes = TestVolume::mount_each(1, VOLUME_MEBIBYTES);
     let cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
@@ -77,16 +90,7 @@ async fn full_disk_heals_once_the_consumer_has_finished() {
         .create(json!({"start": "first", "prefixes": ["jobs/"]}))
         .await;
     let order = client.append("orders/1", "placed").await;
-    let append_job = async || {
-        let mut noise = vec![0_u8; JOB_BYTES];
-        rand::fill(&mut noise[..]);
-        let response = client
-            .request("POST /v1/operations?subject=jobs/1", &[], noise)
-            .await;
-        (response.status == 200)
-            .then_some(())
-            .ok_or_else(|| format!("{response:?}"))
-    };
+    let append_job = async || append_noise(&client).await;
     // A disk is also full for a moment before a compaction.
     let mut jobs = 0;
     while poll(Duration::from_secs(5), Duration::from_millis(200), append_job)
@@ -101,4 +105,46 @@ async fn full_disk_heals_once_the_consumer_has_finished() {
         eventually("space for another job", append_job).await;
     }
     assert_eq!(client.get(&format!("/v1/operations/{order}")).await.status, 200);
+}
+
+#[test_support::test]
+#[ignore = "long test of a rare fault"]
+async fn full_replicator_heals_far_behind_its_node() {
+    // They take more than the replicator's memory and reserves together.
+    const JOBS: usize = 200;
+    let volume = TestVolume::mount(VOLUME_MEBIBYTES);
+    let mut cluster = TestCluster::prepare(event_store(&["--expire=jobs/=1s"])).await;
+    let usual = cluster.replicator(1).directory().display().to_string();
+    let separate = volume.path().join("replicator").display().to_string();
+    cluster
+        .replicator(1)
+        .change_arguments(|argument| argument.replace(&usual, &separate));
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    let client = TestHttpClient::at(cluster.address(1));
+    let consumer = ConsumerHttpClient::new(&client, "late")
+        .create(json!({"start": "first", "prefixes": ["jobs/"]}))
+        .await;
+    let append_jobs_and_order = async || {
+        for _ in 0..JOBS {
+            eventually("space for a job", async || append_noise(&client).await).await;
+        }
+        client.append("orders/1", "placed").await
+    };
+    let stored = append_jobs_and_order().await;
+    cluster.wait_until_executed(stored).await;
+    cluster.replicator(1).terminate().await;
+    let behind = append_jobs_and_order().await;
+    volume.fill(1 << 20);
+    cluster.replicator(1).start();
+    cluster
+        .wait_for(1, "a full disk", |status| status.disk_full)
+        .await;
+
+    consumer.consume(2 * JOBS).await;
+    wait_until_expired(&client, behind - 1).await;
+    eventually("space for another job", async || append_noise(&client).await).await;
+    for order in [stored, behind] {
+        assert_eq!(client.get(&format!("/v1/operations/{order}")).await.status, 200);
+    }
 }

@@ -581,6 +581,7 @@ impl SimCluster {
             | ToReplicator::Copied(_)
             | ToReplicator::SealHistory { .. }
             | ToReplicator::RejectOldArchivers
+            | ToReplicator::Cutoffs(_)
             | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }
             | ToReplicator::ReadIndexResponse { .. }

@@ -263,6 +263,8 @@ impl SimCluster {
                 parks,
                 ..ExecutionConfig::new(number)
             },
+            // The other runs test the flow control of the stream.
+            deferred_bytes_max: if self.options.expires { 64 << 20 } else { 0 },
             ..ReplicatorCoreConfig::new(number)
         }
     }

@@ -94,10 +94,14 @@ fn begin_query(query: ExpiryQuery, context: &mut ConsumerContext) {
 
 impl ExpiryPlanner {
     pub(crate) fn new(epoch: u64, context: &ConsumerContext) -> Self {
-        let awaited_commit = context.expiry_request.as_ref().map(|request| request.commit);
+        let request = context.expiry_request.as_deref();
+        let later_record = request.and_then(|request| request.later_record.as_ref());
         Self {
             epoch,
-            awaited_commit,
+            awaited_commit: request.map(|request| request.commit),
+            proposed: later_record
+                .map(|record| record.cutoffs.clone())
+                .unwrap_or_default(),
             ..Self::default()
         }
     }
@@ -130,16 +134,40 @@ impl ExpiryPlanner {
     ) {
         self.awaited_commit.take_if(|awaited| *awaited <= commit);
         self.report_unfinished(context);
-        let is_idle = matches!(self.phase, ExpiryPlannerPhase::Idle);
-        let Some(request) = context.expiry_request.take_if(|_| is_idle) else {
+        let Some(request) = context.expiry_request.take_if(|request| self.may_begin(request)) else {
             return;
         };
+        self.phase = ExpiryPlannerPhase::Idle;
+        if !self.is_record_current
+            && let Some(record) = &request.later_record
+        {
+            self.record_found(record.clone(), context);
+        }
         if self.is_record_current {
             self.begin_review(now, request, consumers, context);
         } else {
             begin_query(ExpiryQuery::LatestRecord(request.commit), context);
             self.phase = ExpiryPlannerPhase::ReadingRecord(request);
         }
+    }
+
+    /// A request that ends earlier replaces the review in progress, whose queries may wait for operations that a full disk holds back.
+    fn may_begin(&self, next: &ExpiryReviewRequest) -> bool {
+        match &self.phase {
+            ExpiryPlannerPhase::Idle => true,
+            ExpiryPlannerPhase::ReadingRecord(request)
+            | ExpiryPlannerPhase::Examining(ExpiryReview { request, .. }, ..) => next.commit < request.commit,
+            ExpiryPlannerPhase::Reviewed(_) | ExpiryPlannerPhase::Proposed => false,
+        }
+    }
+
+    fn record_found(&mut self, record: ExpiryRecord, context: &mut ConsumerContext) {
+        self.record = record;
+        // The node may have discarded the last proposal.
+        self.proposed.clone_from(&self.record.cutoffs);
+        self.report_unfinished(context);
+        self.uncommitted.clear();
+        self.is_record_current = true;
     }
 
     pub(crate) fn query_completed(
@@ -155,12 +183,7 @@ impl ExpiryPlanner {
         }
         match (std::mem::take(&mut self.phase), result) {
             (ExpiryPlannerPhase::ReadingRecord(request), ExpiryQueryResult::Record(record, time)) => {
-                self.record = record.appended_at(time.0);
-                // The node may have discarded the last proposal.
-                self.proposed.clone_from(&self.record.cutoffs);
-                self.report_unfinished(context);
-                self.uncommitted.clear();
-                self.is_record_current = true;
+                self.record_found(record.appended_at(time.0), context);
                 self.begin_review(now, request, consumers, context);
             }
             (ExpiryPlannerPhase::ReadingRecord(_), _) => self.respond(Vec::new(), context),
@@ -238,10 +261,11 @@ impl ExpiryPlanner {
         }
     }
 
-    /// The next record before any cutoff moves. After a recovery, the member may have higher cutoffs than its log.
+    /// The next record before any cutoff moves. After a recovery, members may have higher cutoffs than the log.
     fn successor(&self, request: &ExpiryReviewRequest, context: &ConsumerContext) -> ExpiryRecord {
         let mut record = self.record.with_rules(&request.rules);
         record.cutoffs.merge(&context.cutoffs);
+        record.cutoffs.merge(&request.member_cutoffs);
         plant!(RetiredCutoffDropped if request.rules.is_empty(), record.cutoffs = ExpiryCutoffs::new());
         record
     }

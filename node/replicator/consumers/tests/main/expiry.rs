@@ -318,3 +318,35 @@ fn next_record_has_the_cutoffs_of_the_member_and_no_more_than_the_limit() {
         PrefixExpiryState::TooManyPrefixes
     );
 }
+
+#[test]
+fn next_record_has_the_cutoffs_of_other_members_even_without_rules() {
+    let mut fixture = ConsumerFixture::with("j/1 j/2", starting(At::New(true)));
+    fixture
+        .expiry
+        .request
+        .member_cutoffs
+        .raise("j/", OperationIndex(1));
+    assert_eq!(fixture.review(0), 1);
+}
+
+#[test]
+fn review_behind_a_backlog_continues_the_record_of_the_node() {
+    let mut fixture = ConsumerFixture::with("j/1 j/2", starting(At::New(true)));
+    let beyond = ExpiryReviewRequest {
+        commit: OperationIndex(9),
+        ..Default::default()
+    };
+    fixture.control(ConsumersControl::ReviewExpiry(Arc::new(beyond)));
+    assert!(fixture.expiry.query.take().is_some(), "this query gets no result");
+
+    let rules = ExpiryRules::parse(&["j/=20s"]).unwrap();
+    let mut record = ExpiryRecord::default().with_rules(&rules).appended_at(0);
+    record.cutoffs.raise("retired/", OperationIndex(1));
+    fixture.expiry.request.rules = rules;
+    fixture.expiry.request.later_record = Some(record.clone());
+    fixture.request_review(30);
+    fixture.run_expiry_queries();
+    record.expire("j/", OperationIndex(2), 2);
+    assert_eq!(fixture.expiry.record, record);
+}

@@ -1,6 +1,7 @@
 //! The stream of the node: who has opened it, how far both logs agree, and the snapshots on it.
 
 pub(super) mod admission;
+pub(super) mod deferred;
 pub(super) mod feed;
 mod incoming;
 

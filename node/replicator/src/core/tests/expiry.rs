@@ -264,6 +264,32 @@ fn on_a_full_disk_the_pass_borrows_the_reserves() {
 }
 
 #[test]
+fn cutoffs_overtake_the_operations_that_wait_for_a_full_disk() {
+    let (mut fixture, mut log) = jobs_and_orders();
+    fixture.config.execution.executor = ExecutorKind::None;
+    fixture.config.log.unpersisted_bytes_max = 1 << 20;
+    fixture.restart_after_kill();
+    let stream = connect(&mut fixture, NODE_RETAINS);
+    fixture.settle();
+    fixture.disk.limit_to(0);
+    while fixture.progress.last_index.0 + 3 > log.len() as u64 {
+        assert!(fixture.core.accepts_feed() && log.len() < 200);
+        append(&mut log, "orders/1", vec![7; 500_000]);
+        fixture.feed(stream, &log[log.len() - 1..], log.len() as u64);
+        run_steps(&mut fixture, 100);
+    }
+    let commit = fixture.progress.commit_index;
+    let message = ToReplicator::Cutoffs(jobs_through(log.len() as u64));
+    fixture.handle(ReplicatorCoreEvent::Received { stream, message });
+    assert_eq!(**fixture.core.cutoffs(), jobs_through(commit.0));
+
+    fixture.disk.limit_to(1 << 30);
+    fixture.settle();
+    assert_eq!(fixture.progress.commit_index.0, log.len() as u64);
+    assert_eq!(count_holes(&mut fixture, &log), 37);
+}
+
+#[test]
 fn an_erasure_without_space_for_its_manifest_does_not_block_expiry() {
     let (mut fixture, mut log) = jobs_and_orders();
     commit_cutoff(&mut fixture, &mut log, 3);

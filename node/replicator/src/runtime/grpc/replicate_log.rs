@@ -25,8 +25,10 @@ use raftlog_proto::v1::{
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{
     AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
+    MemberCutoffsRequest,
 };
 use raftlog_replicate_log::relayed::{
     AFFORDABLE_POOL_SIZE, BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED,
@@ -91,6 +93,15 @@ impl ReplicatorService {
         let mut copied = CopiedOperations::with_cutoffs(&operations, commit, &cutoffs);
         copied.is_audited = audit == ErasureAuditStatus::Passed;
         Ok(copied)
+    }
+
+    fn cutoffs_in(&self, cluster: ClusterId) -> ExpiryCutoffs {
+        let own = self.shared.handle.status();
+        if own.cluster == Some(cluster) {
+            ExpiryCutoffs::clone(own.expiry.cutoffs())
+        } else {
+            ExpiryCutoffs::new()
+        }
     }
 
     fn check_node<T>(&self, request: &Request<T>, member: u64) -> Result<(), Status> {
@@ -238,7 +249,11 @@ impl Replicator for ReplicatorService {
         // A member gets every operation by Raft too, so rules that restrict readers do not keep it from copying.
         let is_unrestricted = matches!(
             decoded,
-            Some(AnyHistoryRequest::CopyOperations(_) | AnyHistoryRequest::ErasureProgress(_))
+            Some(
+                AnyHistoryRequest::CopyOperations(_)
+                    | AnyHistoryRequest::ErasureProgress(_)
+                    | AnyHistoryRequest::MemberCutoffs(_)
+            )
         );
         if !is_unrestricted {
             self.check_node(&request, member)?;
@@ -253,6 +268,9 @@ impl Replicator for ReplicatorService {
                 let copied = self.copy(request).await?;
                 Some(history_response::<CopyOperationsRequest>(copied))
             }
+            AnyHistoryRequest::MemberCutoffs(request) => Some(history_response::<MemberCutoffsRequest>(
+                self.cutoffs_in(request.cluster),
+            )),
             AnyHistoryRequest::ErasureRange(request) => {
                 let range = erasure::range(&request.erasure, &self.shared).await?;
                 Some(history_response::<ErasureRangeRequest>(range))

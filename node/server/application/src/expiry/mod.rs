@@ -3,10 +3,12 @@
 //! operation has expired.
 
 mod cutoffs;
+mod recent;
 mod record;
 #[cfg(test)]
 mod tests;
 
 pub use cutoffs::{CUTOFFS_MAX, ExpiryCutoffs};
 pub use raftlog_expiry::*;
+pub use recent::RecentExpiryRecords;
 pub use record::{AnnouncedRule, ExpiryRecord};

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaMessage;
+use raftlog_application::expiry::ExpiryCutoffs;
 use raftlog_application::feature_gate::ArchiverCall;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
@@ -252,6 +253,8 @@ pub enum ReplicatorStreamEvent {
     Watched(bool),
     /// The runtime has compared the state machine with those of the other members.
     Compared(StateMachineDivergenceVerdict),
+    /// The runtime has fetched the cutoffs of a replicator of this cluster.
+    MemberCutoffs(ExpiryCutoffs),
     /// Either side has ended the stream.
     Closed,
 }

@@ -9,8 +9,9 @@ use raftlog_application::{RaftReplica, STEP_MAX};
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, ExpiryObstacleKind};
 use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
-use raftlog_replicate_log::expiry::{ExpiryRecord, ExpiryReviewRequest, ExpiryRule};
+use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule};
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;
@@ -47,12 +48,20 @@ pub(crate) struct ExpirySupervisor {
     checkpoint_bytes: usize,
     /// Likewise for `$expire` operations.
     record_bytes: usize,
+    /// The commit index of the replicator while its disk is full. It may get no further operation until expiry has freed space.
+    full_replicator_commit: Option<OperationIndex>,
+    /// The maximum of the cutoffs that members have reported.
+    member_cutoffs: ExpiryCutoffs,
+    /// The maximum of the [`ToReplicator::Cutoffs`] on this stream.
+    sent_cutoffs: ExpiryCutoffs,
 }
 
 /// The exchange of requests and responses in one epoch.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryReviewExchange {
     requested_at: MonotonicTime,
+    /// The last operation of the review that has no response yet.
+    pending_end: Option<OperationIndex>,
     /// The next request waits for this time.
     pub(super) next_request: Option<MonotonicTime>,
     prefixes: Vec<v1::PrefixExpiry>,
@@ -66,9 +75,13 @@ impl ExpiryReviewExchange {
         raft: &mut RaftReplica,
         outputs: &mut Vec<NodeOutput>,
     ) {
-        self.next_request.take_if(|next| now >= *next);
+        let is_unreachable = self
+            .pending_end
+            .is_some_and(|end| end > supervisor.review_end(raft));
+        self.next_request.take_if(|next| is_unreachable || now >= *next);
         if self.next_request.is_none() && supervisor.needs_reviews(raft) {
             self.requested_at = now;
+            self.pending_end = Some(supervisor.review_end(raft));
             self.next_request = Some(now + RESPONSE_WAIT);
             let request = ConsumersControl::ReviewExpiry(Arc::new(supervisor.request(now, raft)));
             outputs.push(NodeOutput::Replicator(ToReplicator::Consumers(request)));
@@ -78,6 +91,7 @@ impl ExpiryReviewExchange {
     pub(super) fn responded(&mut self, prefixes: Vec<v1::PrefixExpiry>, supervisor: &ExpirySupervisor) {
         let steps = supervisor.policy.rules.iter().map(ExpiryRule::step);
         self.next_request = Some(self.requested_at + steps.fold(REVIEW_INTERVAL_MAX, Ord::min));
+        self.pending_end = None;
         self.prefixes = prefixes;
     }
 }
@@ -93,12 +107,31 @@ impl ExpirySupervisor {
             is_blocked: true,
             checkpoint_bytes: 0,
             record_bytes: 0,
+            full_replicator_commit: None,
+            member_cutoffs: ExpiryCutoffs::new(),
+            sent_cutoffs: ExpiryCutoffs::new(),
         }
+    }
+
+    pub(super) fn stream_opened(&mut self) {
+        self.sent_cutoffs = ExpiryCutoffs::new();
+    }
+
+    pub(super) fn member_reported(&mut self, cutoffs: &ExpiryCutoffs) {
+        self.member_cutoffs.merge(cutoffs);
+    }
+
+    /// The last operation of the next review. The latest record is either up to there, or known to this node.
+    fn review_end(&self, raft: &RaftReplica) -> OperationIndex {
+        let reachable = self.full_replicator_commit.unwrap_or(OperationIndex::MAX);
+        let needed = raft.log().state().expiry_records().known_after();
+        reachable.max(needed).min(raft.log().committed_operations())
     }
 
     /// A leader without rules needs reviews too if the log may have cutoffs: consumers obey them, and earlier rules have to be retired.
     fn needs_reviews(&self, raft: &RaftReplica) -> bool {
-        let may_have_cutoffs = raft.log().replicated_state().feature_gate == FeatureGateState::Used;
+        let may_have_cutoffs = raft.log().replicated_state().feature_gate == FeatureGateState::Used
+            || !self.member_cutoffs.is_empty();
         (may_have_cutoffs || !self.policy.rules.is_empty())
             && raft.committed_feature_level() >= FeatureLevel::EXPIRY
     }
@@ -152,12 +185,20 @@ impl ExpirySupervisor {
         self.observe_log_time(now, raft);
         let wait = self.waits_until - now;
         plant!(NoGraceAfterStart, let wait = Duration::ZERO);
+        let commit = self.review_end(raft);
         ExpiryReviewRequest {
             rules: self.policy.rules.clone(),
             grace: self.policy.grace,
             time: raft.next_time(now),
             wait,
-            commit: raft.log().committed_operations(),
+            commit,
+            later_record: raft
+                .log()
+                .state()
+                .expiry_records()
+                .committed_after(commit)
+                .cloned(),
+            member_cutoffs: self.member_cutoffs.limited_to(raft.log().committed_operations()),
             is_blocked: self.is_blocked,
         }
     }
@@ -198,7 +239,11 @@ fn not_an_event_store(why: EventStoreObstacle) -> v1::ExpiryObstacle {
 impl JoinedNodeCore {
     pub(super) fn supervise_expiry(&mut self, now: MonotonicTime) {
         let leads = self.raft.is_leader();
+        let feed = &self.replicator.feed;
         let expiry = &mut self.expiry;
+        expiry.full_replicator_commit = feed
+            .has_no_space_for_history()
+            .then(|| feed.reported_progress().commit_index);
         if leads && self.raft.shortage(now).is_none() {
             expiry.checkpoint_bytes = 0;
             expiry.record_bytes = 0;
@@ -210,6 +255,29 @@ impl JoinedNodeCore {
         expiry.leads_since = leads.then(|| expiry.leads_since.unwrap_or(now));
         expiry.observe_log_time(now, &mut self.raft);
         self.expiry.is_blocked = !leads || self.expiry_obstacle(now).is_some();
+    }
+
+    /// Sends the committed cutoffs whose `$expire` operation may wait for space, in this node's log or in that of the leader.
+    pub(super) fn send_cutoffs_when_full(&mut self, outputs: &mut Vec<NodeOutput>) {
+        let feed = &self.replicator.feed;
+        let progress = feed.reported_progress();
+        let is_full = progress.disk_full || self.raft.disk_full();
+        let has_started = feed.is_fed() || feed.copying().is_some();
+        if !is_full || !has_started || feed.replicator_level() < Some(FeatureLevel::EXPIRY) {
+            return;
+        }
+        let mut known = self.expiry.member_cutoffs.clone();
+        let records = self.raft.log().state().expiry_records();
+        if progress.disk_full
+            && let Some(record) = records.committed_after(progress.commit_index)
+        {
+            known.merge(&record.cutoffs);
+        }
+        // The replicator keeps no cutoff above its commit index, so it gets the rest when it has advanced.
+        let cutoffs = known.limited_to(progress.commit_index);
+        if self.expiry.sent_cutoffs.merge(&cutoffs) {
+            outputs.push(NodeOutput::Replicator(ToReplicator::Cutoffs(cutoffs)));
+        }
     }
 
     /// Why this leader may append no `$expire` operation.

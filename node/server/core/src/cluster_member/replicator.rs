@@ -165,6 +165,7 @@ impl JoinedNodeCore {
         match event {
             ReplicatorStreamEvent::Opened => {
                 self.replicator.feed.opened();
+                self.expiry.stream_opened();
                 self.replicator.rejects_old_archivers = false;
                 self.replicator.epochs.stream_ended();
                 self.replicator.output_fetcher.stream_opened();
@@ -174,6 +175,7 @@ impl JoinedNodeCore {
             ReplicatorStreamEvent::LoadTaken => self.replicator.epochs.part_taken(),
             ReplicatorStreamEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
             ReplicatorStreamEvent::Compared(compared) => self.replicator.machine.verdict = compared,
+            ReplicatorStreamEvent::MemberCutoffs(cutoffs) => self.expiry.member_reported(&cutoffs),
             ReplicatorStreamEvent::Closed => {
                 self.raft.set_watched(false);
                 self.replicator.feed.closed();
@@ -352,6 +354,7 @@ impl JoinedNodeCore {
         {
             self.replicator.throttle.reported(now);
         }
+        self.send_cutoffs_when_full(outputs);
         has_read
     }
 

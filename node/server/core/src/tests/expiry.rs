@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorStatus, ExpiryObstacleKind};
-use raftlog_replicate_log::expiry::{ExpiryRecord, ExpiryRules};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRules};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, RetainedHistory};
 use raftlog_time::UnixMicros;
 
 use super::consumers::{checkpoint, groups, replace_group};
 use super::node::{config, empty_disk, executed_through};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
-use crate::{ExpiryPolicy, FromReplicator, NodeConfig, NodeInput, ReplicatorProgress, ToReplicator};
+use crate::{
+    ExpiryPolicy, FromReplicator, NodeConfig, NodeInput, ReplicatorProgress, ReplicatorStreamEvent,
+    ToReplicator,
+};
 
 const GRACE: Duration = Duration::from_hours(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -61,8 +65,12 @@ fn report_executor(pod: &mut NodeReplicatorFixture, kind: &str) {
 
 /// Returns whether the node has appended the proposal.
 fn propose(pod: &mut NodeReplicatorFixture) -> bool {
+    propose_record(pod, ExpiryRecord::default())
+}
+
+fn propose_record(pod: &mut NodeReplicatorFixture, record: ExpiryRecord) -> bool {
     let before = pod.status().commit_index;
-    let expiry = Some(Arc::new(ExpiryRecord::default()));
+    let expiry = Some(Arc::new(record));
     pod.send(FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
         epoch: 1,
         changes: Arc::default(),
@@ -80,16 +88,20 @@ fn obstacle(pod: &NodeReplicatorFixture) -> ExpiryObstacleKind {
 /// The wait in the last request after this time.
 fn wait_after(pod: &mut NodeReplicatorFixture, span: Duration) -> Duration {
     pod.node.run(span);
-    let wait = pod
+    last_request(pod).wait
+}
+
+fn last_request(pod: &mut NodeReplicatorFixture) -> Arc<ExpiryReviewRequest> {
+    let last = pod
         .node
         .to_replicator
         .drain(..)
         .rev()
         .find_map(|message| match message {
-            ToReplicator::Consumers(ConsumersControl::ReviewExpiry(request)) => Some(request.wait),
+            ToReplicator::Consumers(ConsumersControl::ReviewExpiry(request)) => Some(request),
             _ => None,
         });
-    wait.unwrap()
+    last.unwrap()
 }
 
 #[test]
@@ -134,4 +146,53 @@ fn expiry_and_its_checkpoints_use_a_limited_part_of_the_reserve() {
     pod.send(FromReplicator::Progress(promise()));
     pod.node.run(5 * SECOND);
     assert!(propose(&mut pod));
+}
+
+fn jobs_through(cutoff: u64) -> ExpiryCutoffs {
+    ExpiryCutoffs::from_iter([("jobs/", OperationIndex(cutoff))])
+}
+
+/// Reports a full disk at this commit index, and returns whether the node then sends a cutoff at that index.
+fn gets_cutoff_when_full(pod: &mut NodeReplicatorFixture, commit: u64) -> bool {
+    pod.node.to_replicator.clear();
+    pod.send(FromReplicator::Progress(ReplicatorProgress {
+        disk_full: true,
+        last_index: OperationIndex(commit),
+        commit_index: OperationIndex(commit),
+        ..promise()
+    }));
+    pod.node
+        .to_replicator
+        .contains(&ToReplicator::Cutoffs(jobs_through(commit)))
+}
+
+#[test]
+fn full_replicator_gets_the_last_record_and_its_cutoffs_ahead_of_the_backlog() {
+    let mut pod = event_store();
+    for _ in 0..2 {
+        assert!(propose(&mut pod));
+    }
+    let record = ExpiryRecord {
+        cutoffs: jobs_through(2),
+        ..ExpiryRecord::default()
+    };
+    assert!(propose_record(&mut pod, record.clone()));
+    assert_eq!(last_request(&mut pod).later_record, None);
+
+    assert!(gets_cutoff_when_full(&mut pod, 1));
+    let request = last_request(&mut pod);
+    assert_eq!(request.commit, OperationIndex(1));
+    assert_eq!(request.later_record, Some(record));
+    assert!(!gets_cutoff_when_full(&mut pod, 1), "it is sent once");
+    assert!(gets_cutoff_when_full(&mut pod, 2));
+}
+
+#[test]
+fn cutoffs_of_other_members_reach_the_review_and_a_full_replicator() {
+    let mut pod = event_store();
+    assert!(propose(&mut pod));
+    pod.event(ReplicatorStreamEvent::MemberCutoffs(jobs_through(9)));
+    pod.node.run(20 * SECOND);
+    assert_eq!(last_request(&mut pod).member_cutoffs, jobs_through(1));
+    assert!(gets_cutoff_when_full(&mut pod, 1));
 }

@@ -156,6 +156,7 @@ impl MockReplicator {
             // This replicator makes no promise, so the node keeps its whole log.
             ToReplicator::SealHistory { .. }
             | ToReplicator::RejectOldArchivers
+            | ToReplicator::Cutoffs(_)
             | ToReplicator::ReadIndexResponse { .. }
             | ToReplicator::Query { .. }
             | ToReplicator::ResultsWanted { .. }

@@ -161,7 +161,8 @@ impl SimCluster {
         if process.node.raft()?.disk_full() {
             self.count(CoveragePoint::ProposedWhileFull);
         }
-        let moves_none = self.cutoffs_of(number).includes(&record.cutoffs);
+        let committed = self.invariants.submissions.cutoffs_at(OperationIndex::MAX);
+        let moves_none = committed.includes(&record.cutoffs);
         self.record_check(check_invariant(
             moves_none || uptime >= GRACE,
             NOTHING_LOST,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_core::ExpiryPolicy;
+use raftlog_core::{ExpiryPolicy, NodeInput, ReplicatorStreamEvent};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
@@ -79,6 +79,7 @@ impl SimCluster {
         // A replicator may serve although its node no longer leads.
         for number in self.numbers() {
             if self.is_awake(number) {
+                self.fetch_member_cutoffs(number);
                 self.read_under_expiry(number);
                 self.call_expiring_consumers(number);
                 self.serve_expiry(number);
@@ -88,6 +89,21 @@ impl SimCluster {
         if self.admin_phase == SimRetainAllPhase::Faults && self.disturbs_expiry(CHANGE_ONE_IN) {
             self.change_rules();
         }
+    }
+
+    /// Gives a follower with a full disk the cutoffs of the leader's replicator, as its runtime does.
+    fn fetch_member_cutoffs(&mut self, number: NodeNumber) -> Option<()> {
+        let leader = self.leader().filter(|leader| *leader != number)?;
+        let cutoffs = Arc::unwrap_or_clone(self.cutoffs_of(leader));
+        let now = self.pod_time(number);
+        let node = &mut self.pod(number).node.as_mut()?.node;
+        if node.raft()?.disk_full() {
+            node.handle(
+                now,
+                NodeInput::Replicator(ReplicatorStreamEvent::MemberCutoffs(cutoffs)),
+            );
+        }
+        Some(())
     }
 
     /// Restarts most nodes, so that the members may have different rules.
