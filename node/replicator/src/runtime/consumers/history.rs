@@ -5,6 +5,7 @@
 //! of arrival, and a consumer has few reads at a time, so no consumer starves another. Watches do not use these slots.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
@@ -24,9 +25,11 @@ use raftlog_replicate_log::history_requests::{
 };
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
 
 use super::members::PeerLogQueryClient;
 use super::query::ConsumerLogQuery;
+use crate::runtime::handle::ReplicatorCoreHandle;
 
 /// Maximum number of concurrent steps that read operations.
 const READS_MAX: usize = 8;
@@ -41,9 +44,12 @@ const WEIGHT_MIN: usize = 256;
 const RECOUNTED_MAX: u64 = 100_000;
 /// The size of each of these reads.
 const RECOUNT_BYTES: usize = 1 << 20;
+/// While a read waits for the end of its range, it checks this often whether the disk is full.
+const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(in crate::runtime) struct ConsumerHistoryReader {
+    handle: ReplicatorCoreHandle,
     pub(super) reader: Arc<OperationReader>,
     pub(super) members: PeerLogQueryClient,
     reads: Semaphore,
@@ -102,8 +108,13 @@ impl ReadCursorSink for ConsumerFilterCursorSink<'_> {
 }
 
 impl ConsumerHistoryReader {
-    pub(super) fn new(reader: Arc<OperationReader>, member_reads: Counter) -> Self {
+    pub(super) fn new(
+        handle: ReplicatorCoreHandle,
+        reader: Arc<OperationReader>,
+        member_reads: Counter,
+    ) -> Self {
         Self {
+            handle,
             reader,
             members: PeerLogQueryClient::new(),
             reads: Semaphore::new(READS_MAX),
@@ -144,7 +155,7 @@ impl ConsumerHistoryReader {
                     bytes_max: read.bytes_max,
                 };
                 let response = if read.to.is_some() {
-                    self.query(request).await
+                    self.read_committed_part(request).await
                 } else {
                     let own = self.wait_for_match(&request).await;
                     self.query_members_if_gone(own, request).await
@@ -160,6 +171,33 @@ impl ConsumerHistoryReader {
             LogQueryError::Damaged => ConsumerReadResult::Damaged,
             LogQueryError::Failed => ConsumerReadResult::Failed,
         })
+    }
+
+    /// On a full disk, the end of the range may arrive only after consumers have finished its start, so that it can expire.
+    /// A replicator that only lags waits for the whole range, whose end may erase or expire its start.
+    async fn read_committed_part(
+        &self,
+        mut request: FilteredLogReadRequest,
+    ) -> Result<FilteredLogReadResponse, LogQueryError> {
+        let last = request.range.to;
+        while timeout(FULL_DISK_CHECK_INTERVAL, self.wait_for_commit(last))
+            .await
+            .is_err()
+        {
+            let commit = *self.commits().borrow();
+            if commit >= request.range.from && self.handle.status().disk_full {
+                request.limit_to(commit);
+                break;
+            }
+        }
+        self.query(request).await
+    }
+
+    /// Returns the commit index, once it has reached `index`.
+    async fn wait_for_commit(&self, index: OperationIndex) -> Result<OperationIndex, LogQueryError> {
+        let mut commits = self.commits();
+        let reached = commits.wait_for(|commit| *commit >= index).await;
+        reached.map(|commit| *commit).map_err(|_| LogQueryError::Failed)
     }
 
     /// The first operation at or after a time. If there is none up to `commit`, it is the one after `commit`.
@@ -288,12 +326,7 @@ impl ConsumerHistoryReader {
     /// Waits until the whole range is committed here, and then runs one step of the query. The response may end before the range does: its
     /// `through` says where.
     async fn query<Q: ConsumerLogQuery>(&self, request: Q) -> Result<Q::Response, LogQueryError> {
-        let last = request.last();
-        let mut commits = self.commits();
-        let is_committed = commits.wait_for(|commit| *commit >= last).await.is_ok();
-        if !is_committed {
-            return Err(LogQueryError::Failed);
-        }
+        self.wait_for_commit(request.last()).await?;
         let own = request.run_locally(self).await;
         self.query_members_if_gone(own, request).await
     }

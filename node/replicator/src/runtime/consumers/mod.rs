@@ -94,8 +94,9 @@ impl ConsumerRuntime {
             snapshot,
         };
         let consumers = Arc::new(Self {
-            handle,
+            handle: handle.clone(),
             history: Arc::new(ConsumerHistoryReader::new(
+                handle,
                 reader,
                 metrics.totals.member_reads.clone(),
             )),
