@@ -176,6 +176,8 @@ impl SubjectMatchVisitor for NearestSubjectMatchCollector {
         let from = ascending.partition_point(|index| *index < self.range.first);
         let to = ascending.partition_point(|index| *index <= self.range.last);
         let count = self.count.min(to - from);
+        // A subject takes time even if its matches have expired, or are outside the range.
+        self.examined += u64::from(count == 0);
         let nearest = match self.range.direction {
             LogSearchDirection::Forward => &ascending[from..from + count],
             LogSearchDirection::Backward => &ascending[to - count..to],
@@ -183,5 +185,24 @@ impl SubjectMatchVisitor for NearestSubjectMatchCollector {
         for index in nearest {
             self.offer(*index);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subjects_without_a_match_in_a_short_range_leave_it_to_the_log() {
+        let [first, last] = [10, 20].map(OperationIndex);
+        let range = LogSearchRange::new(first, last, LogSearchDirection::Forward).unwrap();
+        let mut collector = NearestSubjectMatchCollector::new(range, 1);
+        for _ in 0..=EXAMINED_MIN {
+            assert!(collector.wants(first, last));
+            collector.offer_all(&[OperationIndex(1)]);
+        }
+        assert!(!collector.wants(first, last));
+        let found = collector.into_result();
+        assert_eq!((found.reached, found.indexes), (last, None));
     }
 }

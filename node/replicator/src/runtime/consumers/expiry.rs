@@ -15,6 +15,9 @@ use raftlog_time::UnixMicros;
 
 use super::history::{ConsumerHistoryReader, LogQueryError, filter_of};
 
+/// A busy prefix has an operation this near to its cutoff. The search of a longer range would go through all of its recent subjects.
+const NEAR_CUTOFF_OPERATIONS: u64 = 64;
+
 /// Takes a single operation, which may be a tombstone.
 struct FirstOperationSink(Option<LogOperation>);
 
@@ -111,7 +114,15 @@ impl ConsumerHistoryReader {
         mut range: SubjectFilteredLogRange,
         old_through: UnixMicros,
     ) -> Result<KeptOperationSpan, LogQueryError> {
-        let first = self.first_in(&range).await?.as_ref().and_then(timed);
+        let near = SubjectFilteredLogRange {
+            to: range.to.min(range.from.saturating_add(NEAR_CUTOFF_OPERATIONS)),
+            ..range.clone()
+        };
+        let first = match self.first_in(&near).await? {
+            None => self.first_in(&range).await?,
+            found => found,
+        };
+        let first = first.as_ref().and_then(timed);
         let Some(first_old) = first.filter(|first| first.time <= old_through) else {
             return Ok(KeptOperationSpan {
                 first,
