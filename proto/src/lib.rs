@@ -13,6 +13,7 @@ pub mod only_grpc;
 mod outcomes;
 pub mod rate;
 pub mod reason;
+pub mod schedule;
 
 /// Package `raftlog.v1`: messages, clients and servers.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]

@@ -22,6 +22,7 @@ mod packed;
 mod parking;
 mod record;
 pub mod relayed;
+pub mod schedule;
 pub mod selection;
 mod to_replicator;
 

@@ -20,9 +20,8 @@ use thiserror::Error;
 use crate::LogOperation;
 use crate::expiry::ExpiryCutoffs;
 pub use mask::ErasureMask;
+pub use raftlog_application::ERASE_SUBJECT;
 
-/// The subject of an erasure.
-pub const ERASE_SUBJECT: &str = "$erase";
 /// The data of every tombstone.
 pub const TOMBSTONE_DATA: &[u8] = b"erased";
 /// A leader rejects further erasures while this many wait for their pass, because replicators keep them in memory.

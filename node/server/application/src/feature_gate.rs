@@ -14,6 +14,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::Submission;
 use crate::expiry::EXPIRE_SUBJECT;
+use crate::schedule::SCHEDULE_PREFIX;
 use crate::table::KvTableGroupChange;
 
 /// A daily archiver keeps the gate closed, even if it misses a run.
@@ -157,12 +158,13 @@ impl FeatureGateState {
 }
 
 impl Submission {
-    /// Whether it is an `$expire` operation, which is always a submission of its own.
+    /// Whether it has an `$expire` operation, or an operation of a schedule.
     pub(crate) fn uses_gated_feature(&self) -> bool {
-        let first = self.operations.parts().next();
-        first.is_some_and(|(envelope, _)| {
-            EncodedSubjectAndHeaders::subject_of(envelope) == EXPIRE_SUBJECT.as_bytes()
-        })
+        !self.operations.is_plain()
+            && self.operations.parts().any(|(envelope, _)| {
+                let subject = EncodedSubjectAndHeaders::subject_of(envelope);
+                subject == EXPIRE_SUBJECT.as_bytes() || subject.starts_with(SCHEDULE_PREFIX)
+            })
     }
 }
 

@@ -53,6 +53,7 @@ mod replica;
 pub mod replicated_state;
 pub mod restored;
 mod retained_keys;
+pub mod schedule;
 pub mod session;
 mod subjects;
 pub mod table;
@@ -62,5 +63,6 @@ mod workers;
 
 pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
 pub use replica::{
-    ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome, TICK_SUBJECT, expire_operation,
+    ConsensusCallbacks, ERASE_SUBJECT, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome, TICK_SUBJECT,
+    expire_operation,
 };

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use crate::attributes::SubmitterIdentity;
 use crate::entry::{ClientSessionSequence, PlainOperation, SubmissionOperations};
 use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
+use crate::schedule::ScheduleUse;
 use crate::session::opened_id;
 
 /// Maximum number of conditions of a submission.
@@ -58,6 +59,8 @@ pub struct Proposal {
     pub untraced_content: Option<IdempotencyDigest>,
     /// The client, which operations record from feature level 3 on.
     pub submitter: SubmitterIdentity,
+    /// Whether its operations set or cancel schedules.
+    pub schedule_use: ScheduleUse,
 }
 
 impl Proposal {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::codec::{LogDecodeError, put_bytes};
+use crate::schedule::SCHEDULE_PREFIX;
 
 /// The longest subject, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 256;
@@ -14,7 +15,7 @@ pub const LEGACY_HEADERS_MAX: usize = 16;
 /// Maximum size of the names and values of an operation's headers, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 4 << 10;
 /// The headers of W3C Trace Context. They may differ between the attempts of a submission.
-const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
+pub const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 /// The size of the length that precedes each text.
 const LENGTH_BYTES: usize = size_of::<u16>();
 /// A header has a name and a value.
@@ -122,6 +123,12 @@ impl EncodedSubjectAndHeaders {
     #[inline]
     pub fn has_subject(&self, subject: &str) -> bool {
         Self::subject_of(self.as_bytes()) == subject.as_bytes()
+    }
+
+    /// Whether the subject is that of a [schedule](crate::schedule).
+    #[inline]
+    pub fn is_schedule(&self) -> bool {
+        Self::subject_of(self.as_bytes()).starts_with(SCHEDULE_PREFIX)
     }
 
     /// The bytes of the subject in an encoding.

@@ -23,7 +23,7 @@ const ATTEMPTS_MAX: u8 = 3;
 /// The part of a leader's state that decides conditions.
 #[derive(Debug, Default)]
 pub(super) struct AppendConditionCheckState {
-    /// The table is built for the first condition of the term, so that clusters without conditions have none.
+    /// The table is built for the first condition or firing of the term, so that clusters without them have none.
     table: Option<SubjectLastIndexCache>,
     lookups: BTreeMap<SubjectLookupId, PendingSubjectLookup>,
 }
@@ -91,22 +91,24 @@ impl RaftReplica {
         self.last_lookup
     }
 
-    /// Takes a request on a leader. Subjects are evicted only here, so that the floor stands still while a request is decided.
+    /// Takes a request on a leader.
     pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, request: ProposalBatch) {
-        let (hooks, log) = self.raft.application_mut();
-        let table = &mut hooks.conditions.table;
-        if table.is_none()
-            && request
-                .proposals
-                .iter()
-                .any(|proposal| !proposal.conditions.is_empty())
-        {
-            *table = Some(SubjectLastIndexCache::of(log));
-        }
-        if let Some(table) = table {
-            table.evict(log, self.subjects_max);
+        let mut proposals = request.proposals.iter();
+        if self.subject_table().is_some() || proposals.any(|proposal| !proposal.conditions.is_empty()) {
+            self.prepare_subject_table();
         }
         self.continue_request(now, request, None, 0);
+    }
+
+    /// Builds the table if there is none. Subjects are evicted only here, so that the floor stands still while a request is decided.
+    pub(super) fn prepare_subject_table(&mut self) -> &SubjectLastIndexCache {
+        let (hooks, log) = self.raft.application_mut();
+        let table = hooks
+            .conditions
+            .table
+            .get_or_insert_with(|| SubjectLastIndexCache::of(log));
+        table.evict(log, self.subjects_max);
+        table
     }
 
     /// Takes the response to [`ProposalEffect::LookUpSubjects`]; `None` if the replicator has not responded in time. A response from an

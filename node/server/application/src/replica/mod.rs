@@ -1,7 +1,8 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
 //! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `ticks`, `outputs`,
-//! `execution_mark`, `archivers`, `expiry` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
+//! `execution_mark`, `archivers`, `expiry`, `schedules` and `checkpoints` append the leader's own entries. `events` passes all other events
+//! on to consensus.
 
 mod admission;
 mod archivers;
@@ -12,6 +13,7 @@ mod events;
 mod execution_mark;
 mod expiry;
 mod outputs;
+mod schedules;
 mod ticks;
 mod waiting;
 
@@ -36,6 +38,7 @@ use archivers::ArchiverCallState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
 pub use expiry::expire_operation;
+pub use schedules::ERASE_SUBJECT;
 use ticks::StateMachineTimerState;
 pub use ticks::{StateMachineWakeOutcome, TICK_SUBJECT};
 use waiting::PendingProposalResponses;

@@ -1,0 +1,17 @@
+//! A *schedule* is the subject `$schedule/SUBJECT#NAME`. It is *pending* while its latest operation is a *setting*, which wraps the future
+//! operation. Its other operations are *markers*: it was cancelled, has fired, or could not fire.
+//!
+//! `record` has the stored format, `request` checks the operations of clients, and `firing` builds the submission for a due setting.
+
+mod firing;
+mod record;
+mod request;
+
+pub use firing::firing_of;
+pub use raftlog_application::schedule::{ScheduleFiring, ScheduleFiringOutcome, ScheduleUse};
+pub use raftlog_proto::schedule::{
+    InvalidScheduleSubject, SCHEDULE_AHEAD_MAX, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, SCHEDULES_SUPPORTED,
+    ScheduleSubject, ScheduleTime, owning_subject,
+};
+pub use record::{CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting};
+pub use request::{CheckedScheduleOperation, InvalidSchedule, stored_operation};
