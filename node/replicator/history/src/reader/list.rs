@@ -1,7 +1,10 @@
 //! Pages of the list of subjects, as clients get them. The log is read only for the facts that the index of subjects lacks.
 
+use std::ops::RangeInclusive;
+
 use prost::Message as _;
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudgetReservation};
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 
@@ -11,15 +14,15 @@ use crate::committed::LogReadError;
 use crate::subjects::{LatestSubjectOperation, SubjectFilter, SubjectListPage, SubjectLookupError};
 
 const LIMIT_DEFAULT: usize = 100;
-const LIMIT_MAX: usize = 1_000;
+pub(super) const LIMIT_MAX: usize = 1_000;
 /// No subject with its index and time is longer, and neither are the fields of a response that follow its subjects.
-const ENTRY_BYTES_MAX: usize = SUBJECT_BYTES_MAX + 32;
+pub(super) const ENTRY_BYTES_MAX: usize = SUBJECT_BYTES_MAX + 32;
 /// The number of the field `subjects`.
 const SUBJECTS_FIELD: u32 = 1;
 
 const _: () = assert!((LIMIT_MAX + 1) * ENTRY_BYTES_MAX <= SHORT_SUBJECTS_PAGE_BYTES_MAX);
 
-fn limit_of(request: &v1::ListSubjectsRequest) -> usize {
+pub(super) fn limit_of(request: &v1::ListSubjectsRequest) -> usize {
     match usize::try_from(request.limit).unwrap_or(LIMIT_MAX) {
         0 => LIMIT_DEFAULT,
         limit => limit.min(LIMIT_MAX),
@@ -48,6 +51,9 @@ impl OperationReader {
         hashes: LogHashVisibility,
         client: ClientFairnessKey,
     ) -> Result<(Vec<u8>, MemoryBudgetReservation), LogReadError> {
+        if request.schedules() != v1::ScheduleListing::Unspecified {
+            return Box::pin(self.list_schedules(request, to, client)).await;
+        }
         let mut share = self.pages.share_for(client);
         let needed = memory_for(request, SUBJECTS_PAGE_BYTES_MAX);
         if !share.try_grow(needed) {
@@ -72,6 +78,27 @@ impl OperationReader {
         Ok((page, share))
     }
 
+    /// Has the index fill the page that `empty` makes for the operations of a request.
+    pub(super) async fn fill_page(
+        &self,
+        request: &v1::ListSubjectsRequest,
+        to: OperationIndex,
+        empty: impl FnOnce(RangeInclusive<OperationIndex>) -> SubjectListPage,
+    ) -> Result<SubjectListPage, LogReadError> {
+        let from = OperationIndex(request.from_index.max(1));
+        let held_from = || self.first_readable_from(from, Some(&SubjectFilter::any_subject()));
+        let page = empty(held_from()?..=to);
+        match self.index.list(page).await {
+            Ok(page) => Ok(page),
+            Err(SubjectLookupError::Stopping) => Err(LogReadError::Stopping),
+            Err(SubjectLookupError::TimedOut) => {
+                held_from()?;
+                let why = "this replicator's index of subjects is busy or being rebuilt: try again later, or ask another replicator";
+                Err(LogReadError::Busy(why.into()))
+            }
+        }
+    }
+
     /// `None` if the page has more than `bytes_max`.
     async fn encode_page(
         &self,
@@ -80,23 +107,16 @@ impl OperationReader {
         hashes: LogHashVisibility,
         bytes_max: usize,
     ) -> Result<Option<Vec<u8>>, LogReadError> {
-        let from = OperationIndex(request.from_index.max(1));
-        let held_from = || self.first_readable_from(from, Some(&SubjectFilter::any_subject()));
-        let page = SubjectListPage::new(
-            &request.prefix,
-            &request.after,
-            limit_of(request),
-            held_from()?..=to,
-        );
-        let page = match self.index.list(page).await {
-            Ok(page) => page,
-            Err(SubjectLookupError::Stopping) => return Err(LogReadError::Stopping),
-            Err(SubjectLookupError::TimedOut) => {
-                held_from()?;
-                let why = "this replicator's index of subjects is busy or being rebuilt: try again later, or ask another replicator";
-                return Err(LogReadError::Busy(why.into()));
+        let empty = |operations| {
+            let mut page =
+                SubjectListPage::new(&request.prefix, &request.after, limit_of(request), operations);
+            // A client without hashes is limited to prefixes, and its rule for `$` does not cover schedules.
+            if hashes == LogHashVisibility::Hidden && !request.prefix.starts_with(SCHEDULE_PREFIX) {
+                page.omit_schedules();
             }
+            page
         };
+        let page = self.fill_page(request, to, empty).await?;
         let mut bytes = Vec::new();
         let mut end = page.end.as_ref();
         let mut last = None;
@@ -120,11 +140,11 @@ impl OperationReader {
             last = Some(subject);
         }
         let rest = v1::ListSubjectsResponse {
-            subjects: Vec::new(),
             next: end
                 .map(|end| String::from_utf8_lossy(end).into())
                 .unwrap_or_default(),
             searched_through: to.0,
+            ..Default::default()
         };
         bytes.extend(rest.encode_to_vec());
         bytes.shrink_to_fit();

@@ -23,6 +23,7 @@ mod erasure;
 mod expiry;
 mod expiry_guard;
 mod list;
+mod list_schedules;
 mod load;
 mod preencoded;
 mod search;

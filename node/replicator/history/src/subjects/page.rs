@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::UnixMicros;
@@ -23,6 +24,9 @@ pub(crate) struct LatestSubjectOperation {
 pub(crate) struct SubjectListPage {
     prefix: Vec<u8>,
     after: Vec<u8>,
+    omits_schedules: bool,
+    /// The subjects are those of schedules, and the prefix must not reach into their names.
+    is_prefix_before_name: bool,
     pub(super) limit: usize,
     /// Only these operations count.
     pub(super) operations: RangeInclusive<OperationIndex>,
@@ -44,6 +48,8 @@ impl SubjectListPage {
         Self {
             prefix: prefix.into(),
             after: after.into(),
+            omits_schedules: prefix.is_empty(),
+            is_prefix_before_name: false,
             limit,
             operations,
             subjects: BTreeMap::new(),
@@ -57,6 +63,28 @@ impl SubjectListPage {
         let first_kept = cutoff_of(&cutoffs, &self.prefix).saturating_add(1);
         self.operations = first_kept.max(*self.operations.start())..=*self.operations.end();
         self.cutoffs = cutoffs;
+    }
+
+    /// Leaves out all schedules, as a page without a prefix does.
+    pub(crate) fn omit_schedules(&mut self) {
+        self.omits_schedules = true;
+    }
+
+    /// Leaves out the schedules that have the prefix only together with their name, as `$schedule/a#b` has `$schedule/a#`. The client may
+    /// have no access to their subject.
+    pub(crate) fn omit_matches_by_name(&mut self) {
+        self.is_prefix_before_name = true;
+    }
+
+    /// Whether a subject is a schedule, and the page omits all schedules. Such subjects are adjacent in byte order.
+    pub(super) fn omits_as_schedule(&self, subject: &[u8]) -> bool {
+        self.omits_schedules && subject.starts_with(SCHEDULE_PREFIX.as_bytes())
+    }
+
+    /// Whether a subject may be neither in the page nor its end.
+    fn omits(&self, subject: &[u8]) -> bool {
+        let rest = subject.get(self.prefix.len()..).unwrap_or_default();
+        self.omits_as_schedule(subject) || (self.is_prefix_before_name && !rest.contains(&b'#'))
     }
 
     /// No lower subject is in the page.
@@ -77,6 +105,7 @@ impl SubjectListPage {
     pub(super) fn offer(&mut self, subject: &[u8], latest: LatestSubjectOperation) {
         if !self.operations.contains(&latest.index)
             || self.ends_before(subject)
+            || self.omits(subject)
             || latest.index <= cutoff_of(&self.cutoffs, subject)
         {
             return;
@@ -96,7 +125,7 @@ impl SubjectListPage {
 
     /// Leaves the subjects after this one to the next page. The page must not begin after it.
     pub(super) fn end_with(&mut self, subject: &[u8]) {
-        if !self.ends_before(subject) {
+        if !self.ends_before(subject) && !self.omits(subject) {
             self.subjects.retain(|held, _| **held <= *subject);
             self.end = Some(subject.to_vec());
         }

@@ -186,7 +186,8 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
         let (first, last) = page.operations.clone().into_inner();
         let mut before = before.to_vec();
         while let Some(child) = node.next_child()? {
-            if !page.begins_after(&node.subject) {
+            let is_omitted = page.omits_as_schedule(&before) && page.omits_as_schedule(&node.subject);
+            if !is_omitted && !page.begins_after(&node.subject) {
                 if before == node.subject && child.highest <= last {
                     // The child has a single subject, so a subject with many operations is passed without reading them.
                     let latest = LatestSubjectOperation {

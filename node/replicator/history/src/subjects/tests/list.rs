@@ -8,6 +8,7 @@ use prost::Message as _;
 use raftlog_proto::{SUBJECTS_PAGE_BYTES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
+use raftlog_replicate_log::schedule::{ScheduleRecord, ScheduleSetting, ScheduleTime};
 use raftlog_time::UnixMicros;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -101,6 +102,7 @@ fn any_request(first: u64, last: u64, random: &mut ChaCha8Rng) -> v1::ListSubjec
         from_index: [first, random.random_range(first..=to_index)][random.random_range(0..2)],
         to_index,
         with_operations: random.random(),
+        ..Default::default()
     }
 }
 
@@ -158,6 +160,101 @@ fn a_page_ends_at_its_limit_of_bytes_and_the_list_with_its_last_subject() {
             assert_eq!(check(process, request).await, pages);
         }
     });
+}
+
+/// All pages of pending schedules as `SUBJECT NAME INDEX`, with one schedule in each page.
+async fn schedules(process: &SubjectIndexFixture, mut request: v1::ListSubjectsRequest) -> Vec<String> {
+    request.limit = 1;
+    let mut found = Vec::new();
+    loop {
+        let page = page(process, &request).await.unwrap();
+        assert!(page.lists_schedules && page.schedules.len() <= 1);
+        found.extend(
+            page.schedules
+                .iter()
+                .map(|it| format!("{} {} {}", it.subject, it.name, it.index)),
+        );
+        if page.next.is_empty() {
+            return found;
+        }
+        request.after = page.next;
+    }
+}
+
+#[test]
+fn a_schedule_is_listed_while_it_is_pending_and_only_for_its_own_subject() {
+    use v1::ScheduleListing::{ByPrefix, BySubject};
+    let directory = tempfile::tempdir().unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    let mut log = MockLogState::default();
+    let mut record = |schedule: &str, content: &ScheduleRecord| {
+        append(&mut log.operations, &format!("$schedule/{schedule}"), random);
+        log.operations.last_mut().unwrap().data = content.encode();
+    };
+    let setting = ScheduleRecord::Setting(ScheduleSetting {
+        time: ScheduleTime::AfterMicros(7),
+        headers: BTreeMap::new(),
+        data: "x".into(),
+    });
+    for schedule in ["a#x", "a#y", "a#x#n", "ab#n", "a#x", "c#n"] {
+        record(schedule, &setting);
+    }
+    record("a#y", &ScheduleRecord::Cancelled);
+    // A page examines fewer than these.
+    for number in 0..1_100 {
+        record(&format!("b#{number}"), &ScheduleRecord::Cancelled);
+    }
+    let last = log.operations.len() as u64;
+    run_process(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+        for (listing, prefix, to, expected) in [
+            (ByPrefix, "", last, &["a x 5", "a#x n 3", "ab n 4", "c n 6"][..]),
+            (ByPrefix, "a#", last, &["a#x n 3"]),
+            (BySubject, "a", last, &["a x 5"]),
+            (BySubject, "a", 4, &["a x 1", "a y 2"]),
+            (BySubject, "a#x", last, &["a#x n 3"]),
+            (BySubject, "b", last, &[]),
+        ] {
+            let request = v1::ListSubjectsRequest {
+                prefix: prefix.to_owned(),
+                schedules: listing.into(),
+                ..all(to)
+            };
+            assert_eq!(schedules(process, request).await, expected, "{prefix}");
+        }
+        assert_eq!(page(process, &all(last)).await.unwrap().subjects, []);
+        let reserved = v1::ListSubjectsRequest {
+            prefix: "$".to_owned(),
+            ..all(last)
+        };
+        assert_eq!(check(process, reserved).await, 2);
+    });
+}
+
+#[test]
+fn the_list_of_all_subjects_passes_schedules_without_reading_them() {
+    let schedules = (0..50_000).map(|number| format!("$schedule/s/{number:08}#n"));
+    let mut subjects = vec!["$erase".to_owned()];
+    subjects.extend(schedules);
+    subjects.push("s/1".to_owned());
+    let first = OperationIndex(1);
+    let last = OperationPosition {
+        index: OperationIndex(subjects.len() as u64),
+        ..OperationPosition::default()
+    };
+    let mut writer = IndexFileWriter::new(Vec::new(), IndexFileCoverage { first, last }, 1);
+    for (subject, index) in subjects.iter().zip(1..) {
+        writer
+            .add(subject.as_bytes(), OperationIndex(index), None)
+            .unwrap();
+    }
+    let (page, blocks) = read(&writer.finish().unwrap(), "", 1, u64::MAX);
+    let listed: Vec<_> = page
+        .subjects
+        .keys()
+        .map(|it| String::from_utf8_lossy(it))
+        .collect();
+    assert_eq!(listed, ["$erase", "s/1"]);
+    assert!(page.end.is_none() && blocks <= 10, "{blocks}");
 }
 
 const HOT: &str = "s/00000500";
