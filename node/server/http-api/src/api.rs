@@ -47,6 +47,9 @@ GET  /v1/erasures/INDEX    whether all members have removed the data
 GET  /v1/status            the status of this node
 GET  /openapi.json         all parameters and responses
 
+PUT  /v1/schedules  append the body later; ?subject=S&name=N, and after=30m or at=TIME. DELETE cancels
+GET  /v1/schedules  list the pending schedules; ?subject=S or ?prefix=P
+
 PUT  /v1/consumers/NAME         create a consumer, such as {\"start\": \"first\"}; also GET and DELETE
 POST /v1/consumers/NAME/pull    lease its next operations; ?leases=N&max=N&wait=20s, and the header Raftlog-Worker: NAME
 POST /v1/consumers/NAME/ack     end leases: {\"acks\": [{\"token\": TOKEN}]}
@@ -165,6 +168,8 @@ fn request_kind(request: &Request) -> HttpRequestKind {
         &endpoints::APPEND_OPERATION.route,
         &endpoints::APPEND_SUBMISSION.route,
         &endpoints::APPEND_CLOUD_EVENT.route,
+        &endpoints::SET_SCHEDULE.route,
+        &endpoints::CANCEL_SCHEDULE.route,
     ];
     if submissions.iter().any(|route| route.matches(request)) {
         HttpRequestKind::Submission
@@ -204,6 +209,9 @@ fn routes() -> Vec<RouteWithHandler> {
         bind(&endpoints::APPEND_SUBMISSION.route, submit::submission),
         bind(&endpoints::APPEND_CLOUD_EVENT.route, submit::cloud_event),
         bind(&endpoints::LIST_SUBJECTS.route, read::subjects::list),
+        bind(&endpoints::SET_SCHEDULE.route, submit::schedule::set),
+        bind(&endpoints::CANCEL_SCHEDULE.route, submit::schedule::cancel),
+        bind(&endpoints::LIST_SCHEDULES.route, read::schedules::list),
         bind(&endpoints::QUERY.route, query::query),
         bind(&endpoints::ERASE_OPERATIONS.route, erasures::erase),
         bind(&endpoints::GET_ERASURE.route, erasures::progress),

@@ -15,6 +15,7 @@ use super::erasures::{CommittedErasureJson, EraseRequestBody, ErasureProgressJso
 use super::operations::{OperationPageJson, SubjectPageJson};
 use super::parameters;
 use super::route::{ApiRoute, OpenApiDocumentBody, RawBytesBody, TypedApiRoute};
+use super::schedules::{ScheduleCancellationJson, SchedulePageJson, ScheduleReceiptJson};
 use super::status::NodeStatusJson;
 use super::submissions::{
     AppendedOperationJson, AppendedSubmissionJson, CloudEventBody, SubmissionRequestBody,
@@ -122,6 +123,57 @@ pub(crate) static LIST_SUBJECTS: TypedApiRoute<(), SubjectPageJson<'static>> = T
     ],
     body_max: 0,
 });
+
+pub(crate) static SET_SCHEDULE: TypedApiRoute<RawBytesBody, ScheduleReceiptJson> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::PUT,
+        path: "/v1/schedules",
+        rpc: "/raftlog.v1.Operations/Append",
+        parameters: &[
+            &parameters::SCHEDULE_SUBJECT,
+            &parameters::SCHEDULE_NAME,
+            &parameters::SCHEDULE_AFTER,
+            &parameters::SCHEDULE_AT,
+            &parameters::UNCHANGED_SINCE,
+            &parameters::SCHEDULE_UNCHANGED_SINCE,
+            &parameters::TIMEOUT,
+            &parameters::IDEMPOTENCY_KEY,
+            &parameters::KEEP_CONTENT_TYPE,
+            &parameters::KEEP_TRACE_CONTEXT,
+        ],
+        body_max: OPERATION_BYTES_MAX,
+    });
+
+pub(crate) static CANCEL_SCHEDULE: TypedApiRoute<(), ScheduleCancellationJson> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::DELETE,
+        path: "/v1/schedules",
+        rpc: "/raftlog.v1.Operations/Append",
+        parameters: &[
+            &parameters::SCHEDULE_SUBJECT,
+            &parameters::SCHEDULE_NAME,
+            &parameters::UNCHANGED_SINCE,
+            &parameters::SCHEDULE_UNCHANGED_SINCE,
+            &parameters::TIMEOUT,
+            &parameters::IDEMPOTENCY_KEY,
+        ],
+        body_max: 0,
+    });
+
+pub(crate) static LIST_SCHEDULES: TypedApiRoute<(), SchedulePageJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::GET,
+        path: "/v1/schedules",
+        rpc: "/raftlog.v1.OperationLog/ListSubjects",
+        parameters: &[
+            &parameters::SCHEDULES_SUBJECT,
+            &parameters::SUBJECTS_PREFIX,
+            &parameters::SCHEDULES_AFTER,
+            &parameters::SCHEDULES_LIMIT,
+            &parameters::SUBJECTS_FROM,
+        ],
+        body_max: 0,
+    });
 
 pub(crate) static QUERY: TypedApiRoute<RawBytesBody, RawBytesBody> = TypedApiRoute::new(ApiRoute {
     method: Method::POST,

@@ -14,5 +14,6 @@ pub(crate) mod operations;
 pub(crate) mod parameters;
 pub(crate) mod problem;
 pub(crate) mod route;
+pub(crate) mod schedules;
 pub(crate) mod status;
 pub(crate) mod submissions;

@@ -3,9 +3,9 @@
 use raftlog_proto::v1;
 
 use crate::parameters::typed::{
-    ApiEnumValues, ApiParameter, EnumApiParameter, FlagParameter, IntegerApiParameter,
-    OperationIndexApiParameter, PullWaitApiParameter, SubjectFilterApiParameter, TextParameter,
-    TimeoutApiParameter, TimestampApiParameter,
+    ApiEnumValues, ApiParameter, DelayApiParameter, EnumApiParameter, FlagParameter, IntegerApiParameter,
+    OperationIndexApiParameter, PullWaitApiParameter, ScheduleIdApiParameter, SubjectFilterApiParameter,
+    TextParameter, TimeoutApiParameter, TimestampApiParameter,
 };
 
 const WAIT_STAGES: ApiEnumValues<v1::WaitFor> = ApiEnumValues(&[
@@ -197,6 +197,56 @@ pub(crate) const SUBJECTS_TO: ApiParameter<IntegerApiParameter> = ApiParameter::
 
 pub(crate) const SUBJECTS_DATA: ApiParameter<FlagParameter> =
     ApiParameter::query("data", FlagParameter, "Add the latest operation of each subject.");
+
+pub(crate) const SCHEDULE_SUBJECT: ApiParameter<ScheduleIdApiParameter> = ApiParameter::query(
+    "subject",
+    ScheduleIdApiParameter::Subject,
+    "The subject to which the schedule appends.",
+);
+
+pub(crate) const SCHEDULE_NAME: ApiParameter<ScheduleIdApiParameter> = ApiParameter::query(
+    "name",
+    ScheduleIdApiParameter::Name,
+    "The name of the schedule within its subject.",
+);
+
+pub(crate) const SCHEDULE_AFTER: ApiParameter<DelayApiParameter> = ApiParameter::query(
+    "after",
+    DelayApiParameter,
+    "Append after this duration, such as 30m or 7d, of up to ten years. Not together with at.",
+);
+
+pub(crate) const SCHEDULE_AT: ApiParameter<TimestampApiParameter> = ApiParameter::query(
+    "at",
+    TimestampApiParameter,
+    "Append at this time, up to ten years ahead. A past time fires at once.",
+);
+
+pub(crate) const SCHEDULE_UNCHANGED_SINCE: ApiParameter<IntegerApiParameter> = ApiParameter::query(
+    "schedule_unchanged_since",
+    IntegerApiParameter::at_least(0).within_int64(),
+    "Only if the schedule was not set, cancelled or fired at a higher index; 0: if it was never used.",
+);
+
+pub(crate) const SCHEDULES_SUBJECT: ApiParameter<TextParameter> = ApiParameter::query(
+    "subject",
+    TextParameter::Subject,
+    "Only this subject. Not together with prefix.",
+);
+
+pub(crate) const SCHEDULES_AFTER: ApiParameter<TextParameter> = ApiParameter::query(
+    "after",
+    TextParameter::Subject,
+    "To continue the list: next of the previous page.",
+);
+
+pub(crate) const SCHEDULES_LIMIT: ApiParameter<IntegerApiParameter> = ApiParameter::query(
+    "limit",
+    IntegerApiParameter::at_least(1)
+        .within_int64()
+        .service_default(100),
+    "The maximum number of schedules. More than 1,000 means 1,000.",
+);
 
 pub(crate) const CONSUMER_NAME: ApiParameter<TextParameter> =
     ApiParameter::path("name", TextParameter::ConsumerName, "The name of the consumer.");

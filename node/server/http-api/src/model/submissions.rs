@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::schedules::ScheduleChangeJson;
 use crate::json::{Base64Json, TimestampJson};
 #[cfg(test)]
 use crate::openapi::schemas;
@@ -26,7 +27,7 @@ pub(crate) struct SubmissionRequestBody {
     pub(crate) conditions: Option<BoundedJsonArray<StrictJsonObject<AppendConditionJson>, CONDITIONS_MAX>>,
 }
 
-/// An operation to append. Has either data or `data_base64`.
+/// An operation to append. Has either data or `data_base64`, unless it cancels a schedule.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "SubmittedOperation"))]
@@ -39,6 +40,7 @@ pub(crate) struct NewOperationJson {
     pub(crate) subject: Option<String>,
     #[cfg_attr(test, schemars(with = "Option<schemas::HeadersSchema>"))]
     pub(crate) headers: Option<BoundedJsonMap<String, HEADERS_MAX>>,
+    pub(crate) schedule: Option<StrictJsonObject<ScheduleChangeJson>>,
 }
 
 /// Holds if no operation with the subject has an index above `unchanged_since`.
@@ -90,6 +92,12 @@ pub(crate) struct AppendedSubmissionJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Vec<OperationResultJson<'a>>"))]
     pub(crate) results: Option<Vec<Option<OperationResultJson<'a>>>>,
+    /// Present if the only operation sets a schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) due_time: Option<TimestampJson>,
+    /// true if the only operation has cancelled a pending schedule; otherwise absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cancelled: Option<bool>,
 }
 
 /// The outcome of waiting for the executor.

@@ -111,6 +111,9 @@ impl OpenApiBuilder {
     fn parameter(&mut self, declared: &AnyApiParameter) -> Value {
         let mut parameter = match declared.location {
             ParameterLocation::Path => json!({"in": "path", "required": true}),
+            ParameterLocation::Query if declared.value_type.is_required() => {
+                json!({"in": "query", "required": true})
+            }
             ParameterLocation::Query => json!({"in": "query"}),
             ParameterLocation::Header => json!({"in": "header"}),
         };

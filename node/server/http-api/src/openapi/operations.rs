@@ -15,6 +15,7 @@ const FOR_OWNER: &str = "Needs the permissions consume and read, and is only for
 
 pub(super) fn describe(api: &mut OpenApiBuilder) {
     describe_log(api);
+    describe_schedules(api);
     describe_consumers(api);
     describe_erasures(api);
     describe_node(api);
@@ -90,6 +91,7 @@ fn describe_log(api: &mut OpenApiBuilder) {
             "Committed, but not completely executed. Do not submit it again.",
         )
         .problems(&[
+            problems::CANNOT_SCHEDULE,
             problems::GONE,
             problems::CONDITION_FAILED,
             problems::KEY_REUSED,
@@ -140,6 +142,38 @@ fn describe_log(api: &mut OpenApiBuilder) {
             endpoints::INDEX_HEADER,
             "The last operation that was executed when the executor responded.",
         )
+        .problems(&[problems::NOT_COMMITTED, problems::GONE, problems::UNAVAILABLE]);
+}
+
+fn describe_schedules(api: &mut OpenApiBuilder) {
+    let of_changes = [
+        problems::CANNOT_SCHEDULE,
+        problems::GONE,
+        problems::CONDITION_FAILED,
+        problems::KEY_REUSED,
+        problems::UNAVAILABLE,
+        problems::OUTCOME_UNKNOWN,
+    ];
+    api.operation(&endpoints::SET_SCHEDULE, "setSchedule")
+        .summary("Append the body later, unless the schedule is cancelled")
+        .description(
+            "Needs the permission submit, and either after or at. Replaces a pending schedule with the same \
+            subject and name. The request headers are those of appendOperation.",
+        )
+        .body_description("The data of the operation: at least 1 byte, and a little less than 1 MiB.")
+        .response(200, "The schedule is committed.")
+        .problems(&of_changes);
+    api.operation(&endpoints::CANCEL_SCHEDULE, "cancelSchedule")
+        .summary("Cancel a schedule")
+        .description("Needs the permission submit.")
+        .response(200, "The cancellation is committed.")
+        .problems(&of_changes);
+    api.operation(&endpoints::LIST_SCHEDULES, "listSchedules")
+        .summary("List the pending schedules")
+        .description(
+            "Needs the permission read. Only a null next ends the list: a page may be short or empty.",
+        )
+        .response(200, "A page, in the byte order of SUBJECT#NAME.")
         .problems(&[problems::NOT_COMMITTED, problems::GONE, problems::UNAVAILABLE]);
 }
 

@@ -7,12 +7,17 @@ use serde_json::{Value, json};
 use super::schemas::{self, NewSubjectSchema, SubjectTextSchema};
 use crate::model::consumer_values::DurationJson;
 use crate::parameters::typed::{
-    EnumApiParameter, FlagParameter, IntegerApiParameter, OperationIndexApiParameter, PullWaitApiParameter,
-    SubjectFilterApiParameter, TextParameter, TimeoutApiParameter, TimestampApiParameter,
+    DelayApiParameter, EnumApiParameter, FlagParameter, IntegerApiParameter, OperationIndexApiParameter,
+    PullWaitApiParameter, ScheduleIdApiParameter, SubjectFilterApiParameter, TextParameter,
+    TimeoutApiParameter, TimestampApiParameter,
 };
 
 pub(crate) trait ParameterSchema: Sync {
     fn schema(&self, generator: &mut SchemaGenerator) -> Value;
+
+    fn is_required(&self) -> bool {
+        false
+    }
 }
 
 impl ParameterSchema for FlagParameter {
@@ -74,6 +79,25 @@ impl ParameterSchema for PullWaitApiParameter {
         let mut schema = schemas::of::<DurationJson>(generator);
         schema["default"] = json!("20s");
         schema
+    }
+}
+
+impl ParameterSchema for DelayApiParameter {
+    fn schema(&self, generator: &mut SchemaGenerator) -> Value {
+        schemas::of::<DurationJson>(generator)
+    }
+}
+
+impl ParameterSchema for ScheduleIdApiParameter {
+    fn schema(&self, generator: &mut SchemaGenerator) -> Value {
+        match self {
+            Self::Subject => schemas::filter_entry(generator),
+            Self::Name => json!({"type": "string", "pattern": schemas::SCHEDULE_NAME}),
+        }
+    }
+
+    fn is_required(&self) -> bool {
+        true
     }
 }
 

@@ -46,6 +46,12 @@ pub(super) const TOO_MANY_QUEUES: OpenApiErrorResponse = problem(
     "TooManyQueues",
     "NOT_APPLICABLE: the consumer has no room for another open queue.",
 );
+pub(super) const CANNOT_SCHEDULE: OpenApiErrorResponse = problem(
+    409,
+    "CannotSchedule",
+    "NOT_APPLICABLE: a schedule cannot be set, because a member lacks --retain-all, or has another \
+     executor than none.",
+);
 pub(super) const CANNOT_ERASE: OpenApiErrorResponse = problem(
     409,
     "CannotErase",

@@ -16,6 +16,7 @@ use crate::model::submissions::{CloudEventBody, HEADERS_MAX};
 use crate::strict::{BoundedJsonArray, StrictJsonObject};
 
 pub(crate) const CONSUMER_NAME: &str = "^[a-z0-9][a-z0-9._-]{0,127}$";
+pub(crate) const SCHEDULE_NAME: &str = "^[a-z0-9._-]{1,64}$";
 pub(crate) const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{4}|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=|[A-Za-z0-9+/][AQgw]==)$";
 const CONTROL_CHARACTERS: &str = r"\u0000-\u001f\u007f-\u009f";

@@ -225,12 +225,43 @@ impl ApiParameter<PullWaitApiParameter> {
     }
 }
 
+/// The time until a schedule is due, in the same form.
+pub(crate) struct DelayApiParameter;
+
+impl ApiParameter<DelayApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Option<DurationJson>, HttpProblem> {
+        self.parsed(
+            query,
+            DurationJson::parse,
+            "a duration with one unit, such as 500ms, 90s, 30m, 12h or 7d",
+        )
+    }
+}
+
+/// One of the two texts by which a schedule is known. Both are required.
+pub(crate) enum ScheduleIdApiParameter {
+    Subject,
+    Name,
+}
+
+impl ApiParameter<ScheduleIdApiParameter> {
+    pub(crate) fn get<'a>(&self, query: &'a UrlQueryParameters<'_>) -> Result<&'a str, HttpProblem> {
+        let missing = || {
+            invalid_parameter(
+                self.name,
+                "given, because a schedule is known by its subject and its name",
+            )
+        };
+        query.text(self.name)?.ok_or_else(missing)
+    }
+}
+
 /// A time of RFC 3339.
 pub(crate) struct TimestampApiParameter;
 
 impl ApiParameter<TimestampApiParameter> {
     pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Option<UserTimestamp>, HttpProblem> {
-        let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with %2B for +";
+        let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with Z or an offset, and %2B for +";
         self.parsed(query, UserTimestamp::parse, expected)
     }
 }

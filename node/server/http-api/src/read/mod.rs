@@ -1,4 +1,4 @@
-//! `GET /v1/operations`, `GET /v1/operations/INDEX` and `GET /v1/subjects`.
+//! `GET /v1/operations`, `GET /v1/operations/INDEX`, `GET /v1/subjects` and `GET /v1/schedules`.
 //!
 //! A response is a task that takes messages from the replicator (`upstream`), encodes each as a `batch`, and writes it to the client
 //! (`writer`). `selection` is what the client requests, also by `accept`. `page` bounds a read. `follow` continues at the end of the log,
@@ -13,6 +13,7 @@ mod feed;
 mod follow;
 mod id;
 mod page;
+pub(crate) mod schedules;
 mod selection;
 mod since;
 pub(crate) mod subjects;
@@ -239,5 +240,7 @@ async fn send(
 /// Whether the request is a valid selection.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn fuzz(request: &Parts) -> bool {
-    HttpLogReadOptions::of(request).is_ok() | subjects::list_request(request).is_ok()
+    HttpLogReadOptions::of(request).is_ok()
+        | subjects::list_request(request).is_ok()
+        | schedules::list_request(request).is_ok()
 }

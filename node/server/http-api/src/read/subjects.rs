@@ -25,17 +25,23 @@ pub(crate) async fn list(
     State(shared): State<Arc<HttpApiState>>,
     request: Parts,
 ) -> Result<Response, HttpProblem> {
-    let pass = shared.admit(LIST_SUBJECTS.route.rpc, &request).await?;
-    let list = list_request(&request)?;
-    let calls = calls(
-        &shared,
-        StreamSlotKind::Finite,
-        &request,
-        pass.reader(),
-        |reader| reader.check_list(&list),
-    )?;
+    serve_page(&shared, &request, list_request, |page| Ok(encode(page))).await
+}
+
+/// Serves a request that is one call of `ListSubjects`.
+pub(super) async fn serve_page(
+    shared: &HttpApiState,
+    request: &Parts,
+    parse: fn(&Parts) -> Result<v1::ListSubjectsRequest, HttpProblem>,
+    to_json: fn(&v1::ListSubjectsResponse) -> Result<Vec<u8>, HttpProblem>,
+) -> Result<Response, HttpProblem> {
+    let pass = shared.admit(LIST_SUBJECTS.route.rpc, request).await?;
+    let list = parse(request)?;
+    let calls = calls(shared, StreamSlotKind::Finite, request, pass.reader(), |reader| {
+        reader.check_list(&list)
+    })?;
     let (page, mut share) = calls.list_subjects(&list).await?;
-    let text = encode(&page);
+    let text = to_json(&page)?;
     share.shrink_to(text.len());
     Ok(respond(
         ReadResponseFormat::Page,
@@ -60,6 +66,7 @@ pub(super) fn list_request(request: &Parts) -> Result<v1::ListSubjectsRequest, H
         from_index: parameters::SUBJECTS_FROM.get(&query)?.unwrap_or(0),
         to_index: parameters::SUBJECTS_TO.get(&query)?.unwrap_or(0),
         with_operations: parameters::SUBJECTS_DATA.get(&query)?,
+        ..Default::default()
     })
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raftlog_proto::v1;
 
 use crate::model::endpoints::APPEND_SUBMISSION;
+use crate::model::schedules::ScheduleChangeJson;
 use crate::problem::HttpProblem;
 use crate::strict::{BoundedJsonArray, StrictJsonObject};
 
@@ -18,21 +19,29 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
         .into_iter()
         .zip(1..)
         .map(|(StrictJsonObject(operation), number)| {
+            let schedule = operation.schedule.map(|StrictJsonObject(schedule)| schedule);
             let data = match (operation.data, operation.data_base64) {
                 (Some(text), None) => Ok(text.into_bytes()),
                 (None, Some(encoded)) => STANDARD
                     .decode(encoded)
                     .map_err(|_| "valid Base64 with padding in data_base64"),
+                (None, None) if schedule.as_ref().is_some_and(ScheduleChangeJson::cancels) => Ok(Vec::new()),
                 _ => Err("either data or data_base64"),
             };
             let data = data.map_err(|what| {
                 HttpProblem::invalid(format!("operation {number} of the submission needs {what}"))
             })?;
-            Ok(v1::NewOperation {
+            let given = v1::NewOperation {
                 data: data.into(),
                 subject: operation.subject.unwrap_or_default(),
                 headers: operation.headers.unwrap_or_default().0,
-            })
+            };
+            match schedule {
+                None => Ok(given),
+                Some(schedule) => schedule.wrap(given).map_err(|invalid| {
+                    HttpProblem::invalid(format!("operation {number} of the submission: {invalid}"))
+                }),
+            }
         });
     let BoundedJsonArray(conditions) = submission.conditions.unwrap_or_default();
     let conditions = conditions
@@ -90,6 +99,31 @@ mod tests {
             ("7}]}", "7}]}{}"),
         ] {
             assert!(parse(valid.replacen(from, to, 1).into()).is_err(), "{to}");
+        }
+    }
+
+    #[test]
+    fn schedule_has_one_time_or_cancels() {
+        let valid = r#"{"operations":[{"subject":"s","data":"x","schedule":{"name":"a","after":"30m"}},
+            {"subject":"s","data":"x","schedule":{"name":"b","at":"2030-01-01T00:00:00Z"}},
+            {"subject":"t","schedule":{"name":"c","cancel":true}}]}"#;
+        let (operations, _) = parse(valid.into()).unwrap();
+        let subjects: Vec<_> = operations.iter().map(|it| it.subject.as_str()).collect();
+        assert_eq!(subjects, ["$schedule/s#a", "$schedule/s#b", "$schedule/t#c"]);
+        for (from, to, reason) in [
+            ("30m", "30", "a duration such as"),
+            ("00Z", "00", "offset"),
+            (r#","after":"30m""#, "", "no time"),
+            (r#""b","#, r#""b","after":"1s","#, "both"),
+            (r#""a""#, r#""a#b""#, "name"),
+            (r#""subject":"s","#, "", "subject"),
+            (r#""data":"x","#, "", "either data"),
+            ("true", "false", "either data"),
+            ("true", r#"true,"after":"1s""#, "cancellation"),
+            (r#""t","#, r#""t","data":"x","#, "cancellation"),
+        ] {
+            let problem = parse(valid.replacen(from, to, 1).into()).unwrap_err();
+            assert!(format!("{problem:?}").contains(reason), "{to}: {problem:?}");
         }
     }
 

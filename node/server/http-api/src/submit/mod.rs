@@ -1,10 +1,12 @@
 //! `POST /v1/operations`, `/v1/submissions` and `/v1/cloudevents`. `headers`, `document` and `cloud_event` read the request, and `response`
-//! writes the response.
+//! writes the response. `schedule` has the requests that set and cancel a schedule.
 
 mod cloud_event;
 mod document;
 mod headers;
 mod response;
+pub(crate) mod schedule;
+mod schedule_change;
 mod trace_context;
 
 use std::pin::pin;

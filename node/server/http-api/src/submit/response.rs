@@ -110,6 +110,8 @@ fn submission<'a>(
         count,
         time: TimestampJson(outcome.time_micros),
         results: execution.is_some().then(|| results.collect()),
+        due_time: (outcome.due_time_micros != 0).then_some(TimestampJson(outcome.due_time_micros)),
+        cancelled: outcome.cancelled.then_some(true),
         execution,
     }
 }
