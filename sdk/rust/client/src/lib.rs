@@ -87,6 +87,7 @@ pub mod probe;
 mod results;
 mod resume_token;
 mod retry;
+mod schedule_list;
 mod security;
 mod selection;
 mod sequences;
@@ -97,7 +98,10 @@ mod targets;
 pub mod testing;
 mod traced;
 
-pub use append::{APPEND_OPERATIONS_MAX, Append, AppendError, Appended, Execution, NewOperation};
+pub use append::{
+    APPEND_OPERATIONS_MAX, Append, AppendError, Appended, Execution, NewOperation, ScheduleDueTime,
+    ScheduleReceipt,
+};
 pub use client::{Client, Committed, QueryAnswer, Receipt, Submission, WaitFor};
 pub use credentials::Credentials;
 pub use endpoint::{ENDPOINTS_MAX, Endpoint};
@@ -105,10 +109,11 @@ pub use error::{Class, Error, classify};
 pub use in_flight::Answered;
 pub use operation_log::{Batch, OperationLog, Watch};
 pub use options::Options;
-pub use raftlog_proto::v1::{ListedSubject, LoggedOperation};
+pub use raftlog_proto::v1::{ListedSchedule, ListedSubject, LoggedOperation};
 pub use raftlog_trace as trace;
 pub use results::{ResultComparison, ResultDifference};
 pub use retry::Backoff;
+pub use schedule_list::{ScheduleListQuery, SchedulePage};
 pub use selection::{ExpiredRange, History, Selection};
 pub use sequences::SEQUENCES_MAX;
 pub use session::Session;

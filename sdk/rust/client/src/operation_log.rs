@@ -14,8 +14,8 @@ use raftlog_proto::{
     reason,
     v1::{
         GetLogStatusRequest, GetLogStatusResponse, GetResultHashesRequest, GetResultHashesResponse,
-        LoggedOperation, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
-        operation_log_client::OperationLogClient, result_log_client::ResultLogClient,
+        ListSubjectsRequest, ListSubjectsResponse, LoggedOperation, ReadRequest, ReadResponse, WatchRequest,
+        WatchResponse, operation_log_client::OperationLogClient, result_log_client::ResultLogClient,
     },
 };
 use tonic::{Code, Status, Streaming};
@@ -32,6 +32,7 @@ use crate::{
     options::Options,
     resume_token,
     retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
+    schedule_list::{ScheduleListQuery, SchedulePage},
     security::{CallCredentials, CredentialProvider},
     selection::{ExpiredRange, History, ReadResultLimit, Selection},
     subjects::{SubjectPage, SubjectQuery},
@@ -218,14 +219,24 @@ impl OperationLog {
     /// It is linearizable, and fails with [`Error::NoLongerHeld`] instead of leaving out subjects whose operations were dropped.
     /// Replicators and nodes need version 0.3.0.
     pub async fn subjects(&self, query: SubjectQuery) -> Result<SubjectPage, Error> {
+        let response = self.list(&query.0).await?;
+        Ok(query.page(response))
+    }
+
+    /// Returns a page of the pending schedules. [`SchedulePage::next`] asks for the next page. It is linearizable.
+    pub async fn schedules(&self, query: ScheduleListQuery) -> Result<SchedulePage, Error> {
+        let response = self.list(&query.0).await?;
+        query.page(response)
+    }
+
+    async fn list(&self, request: &ListSubjectsRequest) -> Result<ListSubjectsResponse, Error> {
         // The list borrows the state of a read, which has the rules for retries and for the search for a replicator that keeps enough.
         let mut read = self.start(Selection::new(), LogReadMode::Subjects);
-        let request = &query.0;
         let list = |mut client: LogClient| async move { client.list_subjects(request.clone()).await };
         loop {
             let (target, status, failure) = match read.connection().await {
                 Ok((target, channel)) => match read.in_time(self.shared.call(channel, list)).await {
-                    Ok(response) => return Ok(query.page(response.into_inner())),
+                    Ok(response) => return Ok(response.into_inner()),
                     Err(status) if status.code() == Code::Unimplemented => {
                         let status =
                             Status::unimplemented("its version cannot list subjects: upgrade the cluster");

@@ -6,6 +6,10 @@
 //! | `call` | fields besides `timeout_ms` | response |
 //! | --- | --- | --- |
 //! | `append` | `operations` (`data`, `subject`, `headers`), `conditions` (`subject`, `unchanged_since`), `wait` | `first_index`, `results` |
+//! | `set_schedule` | `operations`: one, with a `schedule` (`name`, `after_ms` or `at_ms`). In an `append`, that may also have `cancel` | `index`, `due_time_ms` |
+//! | `schedule_next` | the same, and `from`: the index of the fired operation | `set` |
+//! | `cancel_schedule` | `subject`, `name` | `cancelled` |
+//! | `schedules` | `subject` or one of `prefixes`, and the `count` for a page | `schedules` (`subject`, `name`, `due_time_ms`, `index`) of all pages |
 //! | `read` | `subjects`, `prefixes`, `from`, `skip_expired`, `expired_through` | `operations` (`index`, `subject`, `data`), `searched_through`, `expired_through` |
 //! | `watch` | the same, and `count` | `operations` |
 //! | `batches` | `subjects`, `resume_token`, `count` | the first `batches` of a watch with that many operations, and the last `resume_token` |

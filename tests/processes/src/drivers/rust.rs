@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raftlog_client::consumer::Consumer;
 use raftlog_client::{
-    Append, AppendError, Client, Endpoint, Error, LoggedOperation, NewOperation, Options, Selection, WaitFor,
+    Append, AppendError, Client, Endpoint, Error, LoggedOperation, NewOperation, Options, ScheduleDueTime,
+    ScheduleListQuery, Selection, WaitFor,
 };
 use raftlog_proto::reason;
 use serde_json::{Value, json};
@@ -40,6 +41,12 @@ impl RustSdkTestDriver {
         let client = self.client(timeout);
         let response = match text(&call["call"]).as_str() {
             "append" => return append(&client, call).await,
+            "set_schedule" | "schedule_next" | "cancel_schedule" => {
+                return Box::pin(change_schedule(&client, call))
+                    .await
+                    .unwrap_or_else(failed_append);
+            }
+            "schedules" => schedules(&client, call).await,
             "read" => read(&client, call).await,
             "watch" => watch(&client, call).await,
             "batches" => batches(&client, call).await,
@@ -70,30 +77,98 @@ fn new_client(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
     Client::new(endpoints, options).expect("there are endpoints")
 }
 
+fn new_operation(given: &Value) -> NewOperation {
+    let operation = NewOperation::new(text(&given["data"])).subject(text(&given["subject"]));
+    let headers = given["headers"].as_object().into_iter().flatten();
+    headers.fold(operation, |operation, (name, value)| {
+        operation.header(name, text(value))
+    })
+}
+
+fn due_time(schedule: &Value) -> ScheduleDueTime {
+    match schedule["at_ms"].as_u64() {
+        Some(millis) => (UNIX_EPOCH + Duration::from_millis(millis)).into(),
+        None => Duration::from_millis(number(&schedule["after_ms"])).into(),
+    }
+}
+
+/// In Rust, the schedules of a submission follow its other operations.
+fn submission(operations: &Value) -> Append {
+    let (plain, scheduled): (Vec<_>, Vec<_>) = items(operations).partition(|it| it["schedule"].is_null());
+    let append = Append::new(plain.into_iter().map(new_operation));
+    scheduled.into_iter().fold(append, |append, given| {
+        let schedule = &given["schedule"];
+        let name = text(&schedule["name"]);
+        if schedule["cancel"] == true {
+            append.cancel_schedule(&text(&given["subject"]), &name)
+        } else {
+            append.set_schedule(&name, due_time(schedule), new_operation(given))
+        }
+    })
+}
+
+async fn change_schedule(client: &Client, call: &Value) -> Result<Value, AppendError> {
+    if call["call"] == "cancel_schedule" {
+        let cancelled = client
+            .cancel_schedule(&text(&call["subject"]), &text(&call["name"]))
+            .await?;
+        return Ok(json!({"cancelled": cancelled}));
+    }
+    let given = &call["operations"][0];
+    let name = text(&given["schedule"]["name"]);
+    let time = due_time(&given["schedule"]);
+    if call["call"] == "schedule_next" {
+        let next = client
+            .schedule_next(number(&call["from"]), &name, time, new_operation(given))
+            .await?;
+        return Ok(json!({"set": next.is_some()}));
+    }
+    let receipt = client.set_schedule(&name, time, new_operation(given)).await?;
+    let millis = receipt.due_time_micros.map(|micros| micros / 1_000);
+    Ok(json!({"index": receipt.index, "due_time_ms": millis}))
+}
+
+async fn schedules(client: &Client, call: &Value) -> Result<Value, Error> {
+    let first = match call["subject"].as_str() {
+        Some(subject) => ScheduleListQuery::of_subject(subject),
+        None => ScheduleListQuery::of_prefix(text(&call["prefixes"][0])),
+    };
+    let count = u32::try_from(number(&call["count"])).expect("a small number");
+    let mut next = Some(first.limit(count));
+    let mut schedules = Vec::new();
+    while let Some(query) = next {
+        let page = client.log().schedules(query).await?;
+        for it in page.schedules {
+            let millis = it.due_time_micros / 1_000;
+            schedules.push(
+                json!({"subject": it.subject, "name": it.name, "due_time_ms": millis, "index": it.index}),
+            );
+        }
+        next = page.next;
+    }
+    Ok(json!({"schedules": schedules}))
+}
+
 async fn append(client: &Client, call: &Value) -> Value {
-    let operations = items(&call["operations"]).map(|given| {
-        let operation = NewOperation::new(text(&given["data"])).subject(text(&given["subject"]));
-        let headers = given["headers"].as_object().into_iter().flatten();
-        headers.fold(operation, |operation, (name, value)| {
-            operation.header(name, text(value))
-        })
-    });
-    let mut append = items(&call["conditions"]).fold(Append::new(operations), |append, condition| {
+    let mut append = items(&call["conditions"]).fold(submission(&call["operations"]), |append, condition| {
         append.unchanged_since(text(&condition["subject"]), number(&condition["unchanged_since"]))
     });
     if call["wait"] == true {
         append = append.wait_for(WaitFor::Executed);
     }
-    let error = match client.append(append).await {
+    match client.append(append).await {
         Ok(appended) => {
             let results = appended.results.iter();
             let results: Vec<_> = results
                 .map(|it| it.result.as_deref().map(String::from_utf8_lossy))
                 .collect();
-            return json!({"first_index": appended.first_index, "results": results});
+            json!({"first_index": appended.first_index, "results": results})
         }
-        Err(error) => error,
-    };
+        Err(error) => failed_append(error),
+    }
+}
+
+fn failed_append(error: AppendError) -> Value {
     let mut response = match &error {
         AppendError::ConditionFailed { subject, index, .. } => json!({"subject": subject, "index": index}),
         AppendError::NotExecuted { first_index, .. } => json!({"first_index": first_index}),

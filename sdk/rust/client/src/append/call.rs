@@ -111,6 +111,7 @@ impl Client {
                 let mut response = outcome::request(channel, request).await?.into_inner();
                 let only = response.outcomes.pop();
                 let only = only.ok_or_else(|| Status::internal("the node answered without an outcome"))?;
+                append.check_schedule_support(&only)?;
                 committed_at.fetch_max(only.first_index, Relaxed);
                 history_from.store(outcome::number(&only, "first_index"), Relaxed);
                 let outcome = outcome::read(only, &response)?;

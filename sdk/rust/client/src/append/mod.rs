@@ -3,12 +3,17 @@
 mod call;
 mod error;
 pub(crate) mod outcome;
+mod schedule;
 
 use bytes::Bytes;
-use raftlog_proto::{IDEMPOTENCY_KEY_BYTES_MAX, OPERATION_BYTES_MAX, SUBJECT_BYTES_MAX, v1};
+use raftlog_proto::{
+    IDEMPOTENCY_KEY_BYTES_MAX, OPERATION_BYTES_MAX, SUBJECT_BYTES_MAX, schedule::InvalidScheduleSubject, v1,
+};
 
 use crate::{client::WaitFor, error::Error};
 pub use error::AppendError;
+pub(crate) use schedule::SCHEDULES_UNSUPPORTED;
+pub use schedule::{ScheduleDueTime, ScheduleReceipt};
 
 /// Maximum number of operations in an [`Append`].
 pub const APPEND_OPERATIONS_MAX: usize = 1_024;
@@ -60,6 +65,8 @@ pub struct Append {
     /// Distinguishes an empty key, which is a mistake, from no key.
     has_key: bool,
     wait_for: WaitFor,
+    /// The error of a schedule that could not be added.
+    invalid_schedule: Option<InvalidScheduleSubject>,
 }
 
 impl Append {
@@ -72,6 +79,7 @@ impl Append {
             },
             has_key: false,
             wait_for: WaitFor::Committed,
+            invalid_schedule: None,
         }
     }
 
@@ -110,7 +118,9 @@ impl Append {
             ..
         } = &self.submission;
         let bytes: usize = operations.iter().map(operation_bytes).sum();
-        let problem = if !(1..=APPEND_OPERATIONS_MAX).contains(&operations.len()) {
+        let problem = if let Some(invalid) = self.invalid_schedule {
+            invalid.to_string()
+        } else if !(1..=APPEND_OPERATIONS_MAX).contains(&operations.len()) {
             format!(
                 "the submission has {} operations: it must have 1 to {APPEND_OPERATIONS_MAX}",
                 operations.len()
@@ -158,6 +168,10 @@ pub struct Appended {
     pub leader_node: u32,
     /// Client address that this leader advertises, as `HOST:PORT`.
     pub leader_address: String,
+    /// If the submission only sets a schedule: its due time, as Unix time in microseconds.
+    pub due_time_micros: Option<u64>,
+    /// If the submission only cancels a schedule: whether that was pending.
+    pub cancelled: bool,
 }
 
 /// The outcome of an operation at the leader's replicator.

@@ -95,6 +95,8 @@ fn appended(outcome: SubmissionOutcome, response: &AppendResponse) -> Appended {
         not_compared: outcome.not_compared,
         leader_node: response.leader_node,
         leader_address: response.leader_address.clone(),
+        due_time_micros: Some(outcome.due_time_micros).filter(|&time| time != 0),
+        cancelled: outcome.cancelled,
     }
 }
 

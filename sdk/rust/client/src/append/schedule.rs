@@ -1,0 +1,196 @@
+//! Sets and cancels schedules: operations that the cluster appends later, exactly once.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use raftlog_proto::{
+    error::status,
+    reason,
+    schedule::{SCHEDULE_PREFIX, SCHEDULES_SUPPORTED, ScheduleSubject, ScheduleTime},
+    v1,
+};
+use tonic::{Code, Status};
+
+use super::{Append, AppendError, Appended, NewOperation};
+use crate::client::Client;
+
+pub(crate) const SCHEDULES_UNSUPPORTED: &str = "the server is too old for schedules: upgrade all members";
+
+const NANOS_PER_MICRO: u128 = 1_000;
+
+/// The time at which a schedule fires, up to ten years ahead. A [`Duration`] or a [`SystemTime`] converts into it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScheduleDueTime {
+    /// This long after the schedule is set, by the clock of the cluster.
+    After(Duration),
+    /// At this time, or at once if it has passed.
+    At(SystemTime),
+}
+
+impl From<Duration> for ScheduleDueTime {
+    fn from(delay: Duration) -> Self {
+        Self::After(delay)
+    }
+}
+
+impl From<SystemTime> for ScheduleDueTime {
+    fn from(time: SystemTime) -> Self {
+        Self::At(time)
+    }
+}
+
+impl ScheduleDueTime {
+    /// Rounds up, so that no schedule is early.
+    fn in_micros(self) -> ScheduleTime {
+        let micros =
+            |span: Duration| u64::try_from(span.as_nanos().div_ceil(NANOS_PER_MICRO)).unwrap_or(u64::MAX);
+        match self {
+            Self::After(delay) => ScheduleTime::AfterMicros(micros(delay)),
+            Self::At(time) => ScheduleTime::AtMicros(time.duration_since(UNIX_EPOCH).map_or(0, micros)),
+        }
+    }
+}
+
+/// A schedule that was set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScheduleReceipt {
+    /// Index of the setting. The fired operation has it in the header `scheduled-by`.
+    pub index: u64,
+    /// Unix time in microseconds; `None` if the cluster has not reported it.
+    pub due_time_micros: Option<u64>,
+}
+
+impl ScheduleReceipt {
+    fn of(appended: &Appended) -> Self {
+        Self {
+            index: appended.first_index,
+            due_time_micros: appended.due_time_micros,
+        }
+    }
+}
+
+impl Append {
+    /// Also sets a schedule, like [`Client::set_schedule`]. The setting is a further operation of the submission.
+    pub fn set_schedule(self, name: &str, time: impl Into<ScheduleDueTime>, operation: NewOperation) -> Self {
+        let v1::NewOperation {
+            data,
+            subject,
+            headers,
+        } = operation.0;
+        let time = time.into().in_micros();
+        self.with_schedule(&subject, name, |submission, schedule| {
+            submission.operations.push(schedule.setting(time, &data, headers));
+        })
+    }
+
+    /// Also cancels a schedule if it is pending. The cancellation is a further operation of the submission.
+    pub fn cancel_schedule(self, subject: &str, name: &str) -> Self {
+        self.with_schedule(subject, name, |submission, schedule| {
+            submission.operations.push(schedule.cancellation());
+        })
+    }
+
+    /// Adds the condition that a schedule was not set, cancelled or fired above `index`. 0 means that it was never used.
+    pub fn schedule_unchanged_since(self, subject: &str, name: &str, index: u64) -> Self {
+        self.with_schedule(subject, name, |submission, schedule| {
+            submission.conditions.push(v1::Condition {
+                subject: schedule.to_string(),
+                unchanged_since: index,
+            });
+        })
+    }
+
+    fn with_schedule(
+        mut self,
+        subject: &str,
+        name: &str,
+        add: impl FnOnce(&mut v1::AppendSubmission, ScheduleSubject<'_>),
+    ) -> Self {
+        match ScheduleSubject::new(subject, name) {
+            Ok(schedule) => add(&mut self.submission, schedule),
+            Err(invalid) => self.invalid_schedule = Some(invalid),
+        }
+        self
+    }
+
+    /// Fails if the outcome is from a server that takes the subject of a schedule for a reserved one.
+    pub(super) fn check_schedule_support(&self, outcome: &v1::SubmissionOutcome) -> Result<(), Status> {
+        let is_schedule = |operation: &v1::NewOperation| operation.subject.starts_with(SCHEDULE_PREFIX);
+        if outcome.error_reason == reason::INVALID_OPERATION
+            && !outcome.error_metadata.contains_key(SCHEDULES_SUPPORTED)
+            && self.submission.operations.iter().any(is_schedule)
+        {
+            return Err(status(
+                Code::FailedPrecondition,
+                reason::FEATURE_UNAVAILABLE,
+                SCHEDULES_UNSUPPORTED,
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// Has the cluster append an operation later, exactly once, unless the schedule is cancelled. The cluster has to be an event store.
+    ///
+    /// The operation needs a subject. The name has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`. A pending schedule with the same subject and
+    /// name is replaced.
+    pub async fn set_schedule(
+        &self,
+        name: &str,
+        time: impl Into<ScheduleDueTime>,
+        operation: NewOperation,
+    ) -> Result<ScheduleReceipt, AppendError> {
+        let append = Append::new([]).set_schedule(name, time, operation);
+        Ok(ScheduleReceipt::of(&self.append(append).await?))
+    }
+
+    /// Sets the next occurrence of a recurring schedule, from the handler of the operation that it has fired at `fired_index`.
+    ///
+    /// Sets nothing and returns `None` if the schedule has changed since. So a repeated delivery is harmless, and a cancellation stays.
+    pub async fn schedule_next(
+        &self,
+        fired_index: u64,
+        name: &str,
+        time: impl Into<ScheduleDueTime>,
+        operation: NewOperation,
+    ) -> Result<Option<ScheduleReceipt>, AppendError> {
+        let append = Append::new([]).schedule_unchanged_since(&operation.0.subject, name, fired_index);
+        match self.append(append.set_schedule(name, time, operation)).await {
+            Ok(appended) => Ok(Some(ScheduleReceipt::of(&appended))),
+            Err(AppendError::ConditionFailed { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Cancels a schedule. Returns whether it was pending, in which case it never fires.
+    pub async fn cancel_schedule(&self, subject: &str, name: &str) -> Result<bool, AppendError> {
+        let append = Append::new([]).cancel_schedule(subject, name);
+        Ok(self.append(append).await?.cancelled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_is_never_rounded_down() {
+        let nanos = Duration::from_nanos(1_001);
+        for (time, expected) in [
+            (ScheduleDueTime::After(nanos), ScheduleTime::AfterMicros(2)),
+            (Duration::MAX.into(), ScheduleTime::AfterMicros(u64::MAX)),
+            ((UNIX_EPOCH + nanos).into(), ScheduleTime::AtMicros(2)),
+            ((UNIX_EPOCH - nanos).into(), ScheduleTime::AtMicros(0)),
+        ] {
+            assert_eq!(time.in_micros(), expected);
+        }
+    }
+
+    #[test]
+    fn invalid_name_fails_the_whole_submission() {
+        let paid = |name| Append::new([NewOperation::new("paid")]).cancel_schedule("orders/1", name);
+        assert_eq!(paid("unpaid").check(), Ok(()));
+        assert!(paid("2#unpaid").check().is_err());
+    }
+}
