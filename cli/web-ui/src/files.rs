@@ -23,7 +23,7 @@ macro_rules! style {
     };
 }
 
-pub(crate) const FILES: [StaticAsset; 37] = [
+pub(crate) const FILES: [StaticAsset; 38] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -58,6 +58,7 @@ pub(crate) const FILES: [StaticAsset; 37] = [
     script!("events/subjects.js"),
     script!("events/history.js"),
     script!("events/progress.js"),
+    script!("events/schedules.js"),
     script!("events/event.js"),
     script!("events/data.js"),
     (

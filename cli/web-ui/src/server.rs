@@ -142,7 +142,9 @@ mod tests {
     use crate::{
         cluster::{UiClusterState, UiOperation, UiOperationDetails},
         consumer::{UiConsumerAction, UiConsumerDetails, UiConsumerLag, UiQueuePage, UiQueueRange},
-        events::{UiConsumerProgress, UiHistoryPage, UiHistoryQuery, UiSubjectPage, UiSubjectsQuery},
+        events::{
+            UiConsumerProgress, UiHistoryPage, UiHistoryQuery, UiScheduleList, UiSubjectPage, UiSubjectsQuery,
+        },
         request::UiRequestError,
     };
 
@@ -185,6 +187,10 @@ mod tests {
 
         async fn progress(&self, _: &str) -> Result<Vec<UiConsumerProgress>, UiRequestError> {
             Ok(Vec::new())
+        }
+
+        async fn schedules(&self, _: &str) -> Result<UiScheduleList, UiRequestError> {
+            Ok(UiScheduleList::default())
         }
 
         async fn data(&self, _: u64) -> Result<axum::body::Bytes, UiRequestError> {
@@ -294,6 +300,7 @@ mod tests {
             ("GET /events/history?from=5", 200, "\"searched_through\":5"),
             ("GET /events/history?to=x", 400, "to is not an index"),
             ("GET /events/progress?subject=a", 200, "[]"),
+            ("GET /events/schedules", 400, "subject is missing"),
             ("GET /events/progress", 400, "subject is missing"),
             (
                 "GET /events/data/3",

@@ -6,4 +6,5 @@ pub(crate) mod listening;
 pub(crate) mod parking;
 pub(crate) mod replicators;
 pub(crate) mod retained;
+pub(crate) mod schedules;
 pub(crate) mod status_collector;

@@ -12,7 +12,7 @@ use crate::{
         RaftctlArgs, RaftctlCommand, archive, bench, cert, client, completions, consumer, context, deliver,
         demo, dev, erase, executor, expiry, explain, feature_level, get, health, history, import,
         leader::{self, LeaderCommand},
-        member, parked, query,
+        member, parked, query, schedule,
         snapshot::{self, SnapshotCommand},
         state_machine, status, subjects, submit, ui, verify, version, watch,
     },
@@ -113,6 +113,7 @@ async fn run(common: &CommandContext, command: RaftctlCommand) -> Result<(), Cli
         RaftctlCommand::Dev(dev) => dev::run(&dev).await,
         RaftctlCommand::Client(client) => client::run(common, &client).await,
         RaftctlCommand::Submit(submit) => submit::run(common, &submit).await,
+        RaftctlCommand::Schedule(schedule) => schedule::run(common, &schedule).await,
         RaftctlCommand::Import(import) => import::run(common, &import).await,
         RaftctlCommand::Query(query) => query::run(common, &query).await,
         RaftctlCommand::Status(status) => status::run(common, &status).await,
@@ -157,6 +158,8 @@ fn wait(common: &CommandContext, command: &RaftctlCommand) -> Option<EndpointCon
             return EndpointConnectWait::new(nodes, None);
         }
         RaftctlCommand::Submit(submit) => (nodes, submit.timeout),
+        RaftctlCommand::Schedule(schedule) if schedule.only_reads() => (replicators, schedule.timeout),
+        RaftctlCommand::Schedule(schedule) => (nodes, schedule.timeout),
         RaftctlCommand::Import(import) => (nodes, import.timeout),
         RaftctlCommand::Query(query) => (nodes, query.timeout),
         RaftctlCommand::Health(health) => (nodes, health.wait_limit()?),

@@ -39,7 +39,7 @@ const SYNONYMS: [(&str, &[&str]); 11] = [
 
 /// The commands and groups that may be suggested for a similar word, by their last word. The others remove or overwrite something, cannot
 /// be undone, or fill the log with test data. People run what is suggested, so a new command is left out until it is listed.
-const SAFE_SUGGESTIONS: [&str; 41] = [
+const SAFE_SUGGESTIONS: [&str; 42] = [
     "add",
     "archive",
     "ca",
@@ -68,6 +68,7 @@ const SAFE_SUGGESTIONS: [&str; 41] = [
     "resume",
     "retry",
     "save",
+    "schedule",
     "show",
     "snapshot",
     "state-machine",

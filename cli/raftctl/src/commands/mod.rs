@@ -28,6 +28,7 @@ pub(crate) mod member;
 mod new_directory;
 pub(crate) mod parked;
 pub(crate) mod query;
+pub(crate) mod schedule;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
 pub(crate) mod status;
@@ -74,6 +75,10 @@ pub(crate) enum RaftctlCommand {
     ///
     /// Each operation is appended exactly once, even if it is retried. An operation has 1 byte to 1 MiB.
     Submit(submit::SubmitArgs),
+    /// Append an operation later, unless it is cancelled
+    ///
+    /// A schedule is known by its subject and its name, and fires exactly once. `list` needs the permission read, and the others submit.
+    Schedule(schedule::ScheduleArgs),
     /// Append the operations of an export, also one of another store
     ///
     /// Keeps subjects, headers, data and order, and adds the header `original-time`. Skips stubs, and subjects that begin with `$`. It passes

@@ -5,3 +5,4 @@ pub(crate) mod json_fields;
 pub(crate) mod json_line;
 pub(crate) mod logged_operation;
 pub(crate) mod original_time;
+pub(crate) mod schedule;

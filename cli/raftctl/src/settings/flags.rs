@@ -90,3 +90,8 @@ pub(crate) fn subject(text: &str) -> anyhow::Result<String> {
     raftlog_application::attributes::check_subject(text)?;
     Ok(text.to_owned())
 }
+
+pub(crate) fn header(text: &str) -> anyhow::Result<(String, String)> {
+    let (name, value) = text.split_once('=').context("write it as NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}

@@ -5,6 +5,7 @@ import { addressOf, current, parents } from './address.js';
 import * as events from './history.js';
 import * as progress from './progress.js';
 import { ask } from '../requests.js';
+import * as schedules from './schedules.js';
 import * as subjects from './subjects.js';
 import { plain, userText } from '../text.js';
 
@@ -35,6 +36,7 @@ function show() {
   showPath(view);
   events.showHistory(view);
   progress.showProgress(view);
+  schedules.showSchedules(view);
   subjects.showSubjects(view);
 }
 
@@ -68,6 +70,7 @@ find('search').addEventListener('submit', (event) => {
 find('retry').addEventListener('click', () => {
   events.reload();
   progress.reload();
+  schedules.reload();
   subjects.reload();
 });
 addEventListener('popstate', show);

@@ -1,4 +1,4 @@
-//! The data of the view of events: subjects, the history of a subject or a prefix, and how far consumers are with a subject.
+//! The data of the view of events: subjects, the history of a subject or a prefix, pending schedules, and how far consumers are with a subject.
 
 mod query;
 mod routes;
@@ -32,6 +32,10 @@ pub trait UiEventSource: Send + Sync + 'static {
         &self,
         subject: &str,
     ) -> impl Future<Output = Result<Vec<UiConsumerProgress>, UiRequestError>> + Send;
+
+    /// Returns the first pending schedules of this subject.
+    fn schedules(&self, subject: &str)
+    -> impl Future<Output = Result<UiScheduleList, UiRequestError>> + Send;
 
     /// Returns all data of the event with this index.
     fn data(&self, index: u64) -> impl Future<Output = Result<Bytes, UiRequestError>> + Send;
@@ -105,6 +109,26 @@ pub struct UiLogEvent {
     /// It is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
+}
+
+/// The first pending schedules of a subject.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct UiScheduleList {
+    /// By name.
+    pub schedules: Vec<UiPendingSchedule>,
+    /// The subject may have further schedules.
+    pub is_partial: bool,
+}
+
+/// An event that will be appended later.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UiPendingSchedule {
+    /// The name of the schedule.
+    pub name: String,
+    /// In RFC 3339.
+    pub due_time: String,
+    /// The index at which it was set.
+    pub index: u64,
 }
 
 /// The progress of a consumer with one subject.

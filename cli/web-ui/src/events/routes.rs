@@ -18,6 +18,7 @@ pub(crate) fn router<E: UiEventSource>(events: E) -> Router {
         .route("/events/subjects", get(subjects::<E>))
         .route("/events/history", get(history::<E>))
         .route("/events/progress", get(progress::<E>))
+        .route("/events/schedules", get(schedules::<E>))
         .route("/events/data/{index}", get(data::<E>))
         .with_state(Arc::new(ThrottledUiSource::new(events)))
 }
@@ -44,6 +45,14 @@ async fn progress<E: UiEventSource>(
 ) -> Result<Response, UiRequestError> {
     let subject = request::required_text(&query.unwrap_or_default(), "subject")?;
     Ok(Json(reader.limited(reader.source.progress(&subject)).await?).into_response())
+}
+
+async fn schedules<E: UiEventSource>(
+    State(reader): State<Arc<ThrottledUiSource<E>>>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, UiRequestError> {
+    let subject = request::required_text(&query.unwrap_or_default(), "subject")?;
+    Ok(Json(reader.limited(reader.source.schedules(&subject)).await?).into_response())
 }
 
 /// A browser saves the bytes as a file, and never shows or runs them.

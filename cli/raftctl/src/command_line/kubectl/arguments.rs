@@ -17,6 +17,7 @@ Commands, with the arguments of raftctl:
   health   Exit with 0 if the cluster is healthy
   verify   Compare the logs and results of all members
   submit   Submit operations and wait until they are committed
+  schedule Set, cancel and list schedules, as in `kubectl raft schedule NAME list`
   import   Append the operations of an export, from a file on this host
   watch    Print committed operations
   get      Print a committed operation
@@ -40,12 +41,13 @@ For a RaftConsumer, NAME is raftconsumer/billing, and these commands need permis
   consumer Show and manage its consumer from one of its pods, as in `kubectl raft consumer raftconsumer/billing queues`
   logs     Print the log lines of its pods";
 
-const COMMANDS: [&str; 22] = [
+const COMMANDS: [&str; 23] = [
     "status",
     "explain",
     "health",
     "verify",
     "submit",
+    "schedule",
     "import",
     "watch",
     "get",
@@ -105,6 +107,9 @@ pub(super) const CONSUMER_SUBCOMMANDS: [&str; 11] = [
     "reset",
     "delete",
 ];
+
+/// The same for `schedule`.
+const SCHEDULE_SUBCOMMANDS: [&str; 3] = ["set", "cancel", "list"];
 
 /// Flags of kubectl, which have a value.
 const KUBECTL_FLAGS: [&str; 25] = [
@@ -261,17 +266,18 @@ impl KubectlPluginArgs {
 
     /// Whether the command connects to replicators.
     pub(super) fn uses_replicators(&self) -> bool {
-        ![
-            "status",
-            "health",
-            "feature-level",
-            "parked",
-            "consumer",
-            "submit",
-            "import",
-            "query",
-        ]
-        .contains(&self.command.as_str())
+        !self.changes_schedule()
+            && ![
+                "status",
+                "health",
+                "feature-level",
+                "parked",
+                "consumer",
+                "submit",
+                "import",
+                "query",
+            ]
+            .contains(&self.command.as_str())
     }
 
     /// The permission that the command needs, by its name in access rules.
@@ -280,6 +286,7 @@ impl KubectlPluginArgs {
             "status" | "health" | "feature-level" => None,
             "explain" if !self.has_index() && !self.has_flag("--subject") => None,
             "submit" | "import" => Some("submit"),
+            "schedule" if self.changes_schedule() => Some("submit"),
             "erase" => Some("erase"),
             "consumer" => match self
                 .rest
@@ -295,6 +302,14 @@ impl KubectlPluginArgs {
             },
             _ => Some("read"),
         }
+    }
+
+    fn changes_schedule(&self) -> bool {
+        let subcommand = self
+            .rest
+            .iter()
+            .find(|word| is_among(word, &SCHEDULE_SUBCOMMANDS));
+        self.command == "schedule" && subcommand.is_some_and(|word| word != "list")
     }
 
     /// Whether an argument is the index of an operation, for which `explain` asks the replicators.
@@ -315,6 +330,8 @@ impl KubectlPluginArgs {
 fn subcommands(command: &OsString) -> &'static [&'static str] {
     if command == "consumer" {
         &CONSUMER_SUBCOMMANDS
+    } else if command == "schedule" {
+        &SCHEDULE_SUBCOMMANDS
     } else if command == "erase" || command == "expiry" {
         &["status"]
     } else if is_among(command, &POD_COMMANDS) {
@@ -492,6 +509,16 @@ mod tests {
                 ("demo", in_a_pod),
                 "{line}"
             );
+        }
+    }
+
+    #[test]
+    fn permission_for_schedules_depends_on_the_subcommand() {
+        for (line, permission) in [
+            ("schedule demo list", "read"),
+            ("schedule cancel demo --name list", "submit"),
+        ] {
+            assert_eq!(parse(line).unwrap().unwrap().permission(), Some(permission));
         }
     }
 

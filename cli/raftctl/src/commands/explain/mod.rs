@@ -32,7 +32,7 @@ pub(crate) struct ExplainArgs {
     /// Index of an operation to find
     #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     index: Option<u64>,
-    /// Show the last operation of this subject, and how far each consumer is with it
+    /// Show the last operation of this subject, its pending schedules, and how far each consumer is with it
     #[arg(long, value_name = "SUBJECT", conflicts_with_all = ["index", "dead_letters"], value_parser = flags::subject)]
     subject: Option<String>,
     /// Data directory of a replicator on this host, to look for the operation among those that it gave up

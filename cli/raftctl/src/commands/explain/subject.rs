@@ -1,19 +1,19 @@
-//! `explain --subject`: prints the last operation of a subject, and how far each consumer is with it.
+//! `explain --subject`: prints the last operation of a subject, its pending schedules, and how far each consumer is with it.
 
 use std::time::Duration;
 
-use raftlog_client::{Options, Selection};
+use raftlog_client::{OperationLog, Options, Selection};
 use raftlog_health::{ClusterHealth, HealthFinding, NodeObservation, findings};
 use raftlog_http_api::ConsumerJson;
 use serde::Serialize;
 
 use crate::{
-    cluster::{replicators, retained::read_retained},
+    cluster::{replicators, retained::read_retained, schedules},
     diagnosis::{
         consumers::{self, ConsumerSelection},
         subject_progress::SubjectProgressReport,
     },
-    operation::attributes::OperationMetadataJson,
+    operation::{attributes::OperationMetadataJson, schedule::PendingScheduleView},
     settings::common::CommandContext,
     terminal::{
         advice,
@@ -31,6 +31,10 @@ struct ExplainSubjectReport<'a> {
     subject: &'a str,
     /// `None` if the log could not be read.
     operations: Option<SubjectHistorySummary>,
+    /// The pending schedules; `None` if they were not checked.
+    schedules: Option<Vec<PendingScheduleView>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    may_have_more_schedules: bool,
     /// `None` if they were not checked.
     consumers: Option<Vec<SubjectConsumerReport<'a>>>,
     /// The problems of the cluster. Those of consumers count only as causes, if they block this subject.
@@ -74,14 +78,24 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let mut notes = Vec::new();
     // The log is read first, so that a consumer which is done has also done the operation that is shown.
-    let operations = match operations(common, subject, timeout).await {
-        Ok(operations) => Some(operations),
-        Err(CliError::Exit { message, .. }) => {
-            notes.push(format!("Operations were not checked: {message}"));
-            None
+    let log = or_note(open_log(common, timeout).await, "Operations", &mut notes)?;
+    let mut operations = None;
+    let mut excerpt = None;
+    if let Some(log) = &log {
+        operations = or_note(summarize(log, subject).await, "Operations", &mut notes)?;
+        if operations.is_some() {
+            let listed = schedules::of_subject(log, subject).await;
+            excerpt = or_note(listed.map_err(CliError::from), "Schedules", &mut notes)?;
         }
-        Err(closed @ CliError::OutputClosed) => return Err(closed),
-    };
+    }
+    let may_have_more_schedules = excerpt.as_ref().is_some_and(|excerpt| excerpt.is_partial);
+    let schedules = excerpt.map(|excerpt| {
+        excerpt
+            .schedules
+            .into_iter()
+            .map(PendingScheduleView::from)
+            .collect()
+    });
     let view = consumers::check(common, nodes, ConsumerSelection::OfSubject(subject), timeout).await;
     notes.extend(view.note());
     let consumers = view.checked().map(|all| {
@@ -94,6 +108,8 @@ pub(super) async fn run(
     let explanation = ExplainSubjectReport {
         subject,
         operations,
+        schedules,
+        may_have_more_schedules,
         consumers,
         findings: findings(&ClusterHealth::new(nodes), advice::IN_FINDINGS),
         notes,
@@ -110,11 +126,23 @@ pub(super) async fn run(
     }
 }
 
-async fn operations(
-    common: &CommandContext,
-    subject: &str,
-    timeout: Duration,
-) -> Result<SubjectHistorySummary, CliError> {
+/// Turns a failure into the note that `part` was not checked.
+fn or_note<T>(
+    result: Result<T, CliError>,
+    part: &str,
+    notes: &mut Vec<String>,
+) -> Result<Option<T>, CliError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(CliError::Exit { message, .. }) => {
+            notes.push(format!("{part} were not checked: {message}"));
+            Ok(None)
+        }
+        Err(closed @ CliError::OutputClosed) => Err(closed),
+    }
+}
+
+async fn open_log(common: &CommandContext, timeout: Duration) -> Result<OperationLog, CliError> {
     // A rejected call would be a line in the audit log.
     if common.lacks_read {
         return Err(CliError::failed("that needs the permission read"));
@@ -123,9 +151,11 @@ async fn operations(
         timeout,
         ..Options::default()
     };
-    let log = common
-        .log_of(replicators::find_any(common, timeout).await?, options)?
-        .waiting_for_holders(Duration::ZERO);
+    let log = common.log_of(replicators::find_any(common, timeout).await?, options)?;
+    Ok(log.waiting_for_holders(Duration::ZERO))
+}
+
+async fn summarize(log: &OperationLog, subject: &str) -> Result<SubjectHistorySummary, CliError> {
     let read = |from| {
         let selection = Selection::new().subject(subject).from_index(from).last(1);
         log.read_selected(selection).collect()
@@ -150,6 +180,7 @@ impl ExplainSubjectReport<'_> {
     fn render(&self) -> String {
         let mut paragraphs = Vec::new();
         paragraphs.extend(self.operations.as_ref().map(|found| found.render(self.subject)));
+        paragraphs.extend(self.render_schedules());
         paragraphs.extend(self.reports().iter().map(SubjectConsumerReport::render));
         if self.consumers.as_ref().is_some_and(Vec::is_empty) {
             paragraphs.push(NO_CONSUMER.to_owned());
@@ -157,6 +188,25 @@ impl ExplainSubjectReport<'_> {
         paragraphs.extend(self.findings.iter().map(HealthFinding::render));
         paragraphs.extend(self.notes.iter().map(|note| format!("{note}.")));
         paragraphs.join("\n\n")
+    }
+
+    /// `None` if there is nothing to say.
+    fn render_schedules(&self) -> Option<String> {
+        let line = |schedule: &PendingScheduleView| {
+            format!(
+                "Schedule {} is pending: it was set at index {}, and is due at {}.",
+                quote(schedule.name.as_bytes()),
+                schedule.index,
+                schedule.due_time
+            )
+        };
+        let mut lines: Vec<_> = self.schedules.iter().flatten().map(line).collect();
+        if self.may_have_more_schedules {
+            lines.push(
+                "Not all schedules were checked: see `raftctl schedule list --subject SUBJECT`.".to_owned(),
+            );
+        }
+        (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
     /// The name and the state of each consumer.

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use raftlog_application::attributes::resembles_prefix;
 use raftlog_client::{Append, NewOperation};
 
-use crate::terminal::{failure::CliError, text};
+use crate::{
+    settings::flags::header,
+    terminal::{failure::CliError, text},
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct AppendFlags {
@@ -29,11 +31,6 @@ pub(super) struct AppendFlags {
     /// --unchanged-since and --idempotency-key need it
     #[arg(long)]
     atomic: bool,
-}
-
-fn header(text: &str) -> anyhow::Result<(String, String)> {
-    let (name, value) = text.split_once('=').context("write it as NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 impl AppendFlags {

@@ -1,4 +1,4 @@
-//! Reads subjects, events and the progress of consumers for the view of events.
+//! Reads subjects, events, schedules and the progress of consumers for the view of events.
 
 mod groups;
 
@@ -11,12 +11,12 @@ use raftlog_health::ObservedConsumer;
 use raftlog_web_ui::UiRequestError;
 use raftlog_web_ui::events::{
     EventDataFormat, UiConsumerProgress, UiEventSource, UiHistoryPage, UiHistoryQuery, UiLogEvent,
-    UiSubjectFilter, UiSubjectPage, UiSubjectWaitCause, UiSubjectsQuery,
+    UiPendingSchedule, UiScheduleList, UiSubjectFilter, UiSubjectPage, UiSubjectWaitCause, UiSubjectsQuery,
 };
 
 use super::request::{admit, request_error};
 use crate::{
-    cluster::retained::read_retained,
+    cluster::{retained::read_retained, schedules},
     diagnosis::{
         consumers::{self, ConsumerSelection},
         subject_progress::SubjectProgressReport,
@@ -158,6 +158,22 @@ impl UiEventSource for UiEventReader {
         let listed = consumers::list(&self.client, ConsumerSelection::OfSubject(subject)).await;
         let all = listed.map_err(request_error)?;
         Ok(all.iter().map(|observed| progress(observed, subject)).collect())
+    }
+
+    async fn schedules(&self, subject: &str) -> Result<UiScheduleList, UiRequestError> {
+        admit(&[subject])?;
+        let excerpt = schedules::of_subject(&self.log, subject)
+            .await
+            .map_err(request_error)?;
+        let schedules = excerpt.schedules.into_iter().map(|listed| UiPendingSchedule {
+            name: listed.name,
+            due_time: attributes::time(listed.due_time_micros).unwrap_or_default(),
+            index: listed.index,
+        });
+        Ok(UiScheduleList {
+            schedules: schedules.collect(),
+            is_partial: excerpt.is_partial,
+        })
     }
 
     async fn data(&self, index: u64) -> Result<Bytes, UiRequestError> {
