@@ -25,6 +25,7 @@ mod expiry_guard;
 mod list;
 mod list_schedules;
 mod load;
+mod picked;
 mod preencoded;
 mod search;
 mod since;
@@ -163,6 +164,11 @@ impl OperationReader {
     /// The log that is read.
     pub fn log(&self) -> &dyn CommittedLog {
         &*self.log
+    }
+
+    /// The index of that log.
+    pub fn index(&self) -> &SubjectIndex {
+        &self.index
     }
 
     /// The part of the budget for copies of batches that are on their way to clients.

@@ -58,7 +58,7 @@ impl FilteredReadPlan {
     }
 
     /// Reads the result of a forward search, in a log that may have holes up to `highest_cutoff`.
-    fn of_search(found: IndexSearchResult, highest_cutoff: OperationIndex) -> Self {
+    pub(super) fn of_search(found: IndexSearchResult, highest_cutoff: OperationIndex) -> Self {
         let matches = found.indexes.as_deref().unwrap_or_default();
         let among_holes = &matches[..matches.partition_point(|index| *index <= highest_cutoff)];
         let sparse_through = among_holes

@@ -12,6 +12,7 @@ use super::files::SubjectIndexFile;
 use super::filter::SubjectPattern;
 use super::format::IndexFileReadError;
 use super::range::{LogSearchDirection, SubjectMatchVisitor};
+use super::schedule_keys::IndexedScheduleSetting;
 
 /// A file is rewritten when all of its operations of a prefix have expired. From this size on, it is also rewritten when half of them
 /// have, because merges let a file span the whole age of a rule.
@@ -19,11 +20,12 @@ const LARGE_FILE_BYTES: u64 = 256 << 10;
 /// That needs an operation of the prefix for this many bytes of the file. Otherwise it would free too little.
 const FILE_BYTES_PER_OPERATION: u64 = 128;
 
-/// The index through which the operations of a subject have expired.
+/// The index through which the operations of a subject have expired. The second key of a setting counts as its subject.
 pub(super) fn cutoff_of(cutoffs: &ExpiryCutoffs, subject: &[u8]) -> OperationIndex {
     if cutoffs.is_empty() {
         return OperationIndex(0);
     }
+    let subject = IndexedScheduleSetting::decode(subject).map_or(subject, |setting| setting.subject);
     str::from_utf8(subject).map_or(OperationIndex(0), |subject| cutoffs.of_subject(subject))
 }
 

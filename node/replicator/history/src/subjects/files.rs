@@ -14,6 +14,7 @@ use super::expiry::{PrefixExtentCache, cutoff_of};
 use super::format::{
     IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
 };
+use super::schedule_keys::is_second_key;
 use super::table::SubjectMemtable;
 
 /// The name of a file continues with its first and last index. Like all files next to the log, it is moved aside with it.
@@ -117,7 +118,7 @@ impl SubjectIndexFile {
             all += 1;
             if index > cutoff_of(cutoffs, subject) {
                 kept += 1;
-                subjects += u64::from(subject != previous);
+                subjects += u64::from(subject != previous && !is_second_key(subject));
                 subject.clone_into(&mut previous);
             }
             entries.advance()?;

@@ -9,6 +9,8 @@ use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use thiserror::Error;
 
+use super::schedule_keys::is_second_key;
+
 /// Why a filter is rejected. The messages do not quote the client's subjects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum InvalidSubjectFilter {
@@ -48,7 +50,7 @@ impl SubjectPattern {
     /// In ascending order, the subjects that match follow each other from `text` on.
     pub(super) fn matches(&self, subject: &[u8]) -> bool {
         if self.is_prefix {
-            subject.starts_with(&self.text)
+            subject.starts_with(&self.text) && !is_second_key(subject)
         } else {
             *subject == *self.text
         }

@@ -11,6 +11,7 @@ use super::format::{
 };
 use super::page::SubjectListPage;
 use super::range::{LogSearchDirection, LogSearchRange, NearestSubjectMatchCollector};
+use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate};
 use raftlog_replicate_log::OperationPosition;
 
 /// A file whose checksums count as correct.
@@ -65,6 +66,12 @@ fn read(bytes: &[u8]) -> Result<usize, IndexFileReadError> {
     let mut page = SubjectListPage::new("o", "orders/00001", 3, first..=last.index);
     reader.list(&mut page)?;
     assert!(page.subjects.len() <= 3);
+    reader.has_settings()?;
+    let setting = IndexedScheduleSetting {
+        subject: b"orders/00001",
+        ..IndexedScheduleSetting::default()
+    };
+    reader.mark_superseded(&mut [PendingScheduleCandidate::of(setting)])?;
     let mut entries = reader.entries()?;
     let mut count = 0;
     while entries.current().is_some() {

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::files::{self, IndexFileWriteError, SubjectIndexFile};
-use super::format::IndexFileCoverage;
+use super::format::{IndexFileCoverage, IndexFileReadError};
 use super::parts::SubjectIndexSegment;
 use super::table::{MemtableLimits, SubjectMemtable};
 use super::{IndexShutdownError, SubjectIndexInner, blocking};
@@ -58,7 +59,7 @@ impl SubjectIndexInner {
             // Without the list, everything is a gap.
             let paths = files::list(&directory).unwrap_or_default().into_iter();
             paths
-                .map(|path| (SubjectIndexFile::open(&path), path))
+                .map(|path| (open_and_inspect(&path), path))
                 .collect::<Vec<_>>()
         });
         let opened = opened.await?;
@@ -77,14 +78,14 @@ impl SubjectIndexInner {
             }
         }
         // The result of a merge comes before the files that it was to replace.
-        found.sort_by_key(|file| {
+        found.sort_by_key(|(file, _)| {
             (
                 Reverse(file.reader.coverage().last.index),
                 file.reader.coverage().first,
             )
         });
         let mut described_from = self.parts().head.first;
-        for file in found {
+        for (file, has_settings) in found {
             let IndexFileCoverage { first, last } = file.reader.coverage();
             // The log is written later than the index, so a crash can leave a file ahead of it.
             if last.index >= described_from {
@@ -105,6 +106,9 @@ impl SubjectIndexInner {
                 // An operation inside a hole has no hashes to compare.
                 Some(position) if position == last || position.index > last.index => {
                     described_from = first;
+                    if has_settings {
+                        self.schedule_found();
+                    }
                     self.parts_mut().insert(SubjectIndexSegment::File(Arc::new(file)));
                 }
                 Some(_) => self.discard(&file.path, &"it belongs to another history"),
@@ -155,6 +159,9 @@ impl SubjectIndexInner {
         for operation in operations {
             parts.head.add(operation);
         }
+        if parts.head.has_settings() {
+            self.schedule_found();
+        }
         // No table is written until an operation has a subject.
         let has_first_subject = !had_subjects && parts.head.has_subjects();
         let is_full = parts.head.is_full(self.limits);
@@ -204,6 +211,9 @@ impl SubjectIndexInner {
             };
             if let Some(table) = self.table_from(from, last).await? {
                 piece = next_piece(piece, &table, self.limits);
+                if table.has_settings() {
+                    self.schedule_found();
+                }
                 self.parts_mut()
                     .insert(SubjectIndexSegment::Table(Arc::new(table)));
             }
@@ -371,6 +381,13 @@ impl SubjectIndexInner {
             }
         }
     }
+}
+
+/// Opens a file, and tells whether it lists the setting of a schedule.
+fn open_and_inspect(path: &Path) -> Result<(SubjectIndexFile, bool), IndexFileReadError> {
+    let file = SubjectIndexFile::open(path)?;
+    let has_settings = file.reader.has_settings()?;
+    Ok((file, has_settings))
 }
 
 /// The number of operations that should fill most of a table, after a `piece` has given this one.

@@ -14,6 +14,7 @@
 //! The index does nothing until there is a file, an operation with a subject, or a search.
 
 mod count;
+mod due;
 mod expiry;
 pub(crate) mod files;
 mod filter;
@@ -25,6 +26,7 @@ mod maintenance;
 mod page;
 mod parts;
 mod range;
+mod schedule_keys;
 mod search_many;
 mod subscriptions;
 mod table;
@@ -55,6 +57,7 @@ use parts::{SubjectIndexSegment, SubjectIndexSegmentLocation, SubjectIndexSegmen
 use range::{NearestSubjectMatchCollector, SubjectMatchVisitor};
 use subscriptions::SubjectSubscriptions;
 
+pub use due::DueScheduleKeyPage;
 pub use filter::{InvalidSubjectFilter, SubjectFilter};
 pub(crate) use page::{LatestSubjectOperation, SubjectListPage};
 pub(crate) use range::{IndexSearchResult, LogSearchDirection, LogSearchRange};
@@ -116,6 +119,9 @@ struct SubjectIndexInner {
     lookups: Arc<Semaphore>,
     /// Counts have their own slots, because a count may go through a whole file.
     counts: Arc<Semaphore>,
+    /// The walk through due schedules has its own slot, so that reads do not make it late.
+    walks: Arc<Semaphore>,
+    has_schedules: watch::Sender<bool>,
     metrics: SubjectIndexMetrics,
 }
 
@@ -182,6 +188,8 @@ impl SubjectIndex {
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             lookups: Arc::new(Semaphore::new(SEARCHES_MAX)),
             counts: Arc::new(Semaphore::new(COUNTS_MAX)),
+            walks: Arc::new(Semaphore::new(1)),
+            has_schedules: watch::Sender::new(false),
             metrics: SubjectIndexMetrics::default(),
         });
         (Self(Arc::clone(&shared)), shared.maintain(setup.last))

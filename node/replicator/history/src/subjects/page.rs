@@ -10,6 +10,7 @@ use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::UnixMicros;
 
 use super::expiry::cutoff_of;
+use super::schedule_keys::is_second_key;
 
 /// The latest operation of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +99,9 @@ impl SubjectListPage {
 
     /// Whether a subject is beyond the end of the page. The subject must not be one that the page [begins after](Self::begins_after).
     pub(super) fn ends_before(&self, subject: &[u8]) -> bool {
-        !subject.starts_with(&self.prefix) || self.end.as_deref().is_some_and(|end| subject > end)
+        !subject.starts_with(&self.prefix)
+            || is_second_key(subject)
+            || self.end.as_deref().is_some_and(|end| subject > end)
     }
 
     /// Takes an operation of a subject. The subject must not be one that the page [begins after](Self::begins_after).

@@ -2,20 +2,24 @@
 //! discarded, and the gap is filled from the log later.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use super::filter::SubjectPattern;
 use super::page::{LatestSubjectOperation, SubjectListPage};
 use super::range::SubjectMatchVisitor;
+use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate, encode_cursor};
 
 /// The memory for a subject, without its text.
 const SUBJECT_BYTES: usize = 136;
 /// The memory for a further operation of a subject, in a list that is half full.
 const INDEX_BYTES: usize = 16;
+/// The memory for a second key, without its bytes.
+const SECOND_KEY_BYTES: usize = 64;
 /// The index skips operations that are known to have no subject. Their size is unknown, but a restart may have to read them, so each
 /// counts as this many bytes of the log.
 const SKIPPED_BYTES: u64 = 64;
@@ -45,6 +49,10 @@ pub(super) struct SubjectMemtable {
     /// Before `first` while the table has no operation.
     pub(super) last: OperationPosition,
     subjects: BTreeMap<Box<[u8]>, SubjectPostingList>,
+    /// The second keys of the settings of schedules.
+    settings: BTreeMap<Box<[u8]>, OperationIndex>,
+    /// The second key of the last operation with a cursor. It is below those of settings.
+    cursor: Option<(Box<[u8]>, OperationIndex)>,
     bytes: usize,
     log_bytes: u64,
 }
@@ -72,6 +80,8 @@ impl SubjectMemtable {
             first: last.index.saturating_add(1),
             last,
             subjects: BTreeMap::new(),
+            settings: BTreeMap::new(),
+            cursor: None,
             bytes: 0,
             log_bytes: 0,
         }
@@ -103,6 +113,53 @@ impl SubjectMemtable {
             self.subjects.insert(subject.into(), operations);
             self.bytes += SUBJECT_BYTES + subject.len();
         }
+        if subject.starts_with(b"$") {
+            self.add_second_key(operation, subject);
+        }
+    }
+
+    fn add_second_key(&mut self, operation: &LogOperation, subject: &[u8]) {
+        if let Some(key) = ScheduleKey::of(operation) {
+            let weight = operation.weight();
+            let encoded = IndexedScheduleSetting { key, weight, subject }.encode();
+            self.bytes += SECOND_KEY_BYTES + encoded.len();
+            self.settings.insert(encoded, operation.index);
+        } else if let Some(cursor) = ScheduleCursor::of(operation) {
+            self.cursor = Some((encode_cursor(cursor), operation.index));
+        }
+    }
+
+    pub(super) fn has_settings(&self) -> bool {
+        !self.settings.is_empty()
+    }
+
+    fn second_keys_from<'a>(&'a self, start: &'a [u8]) -> impl Iterator<Item = (&'a [u8], OperationIndex)> {
+        let cursor = self.cursor.iter().map(|(key, index)| (&**key, *index));
+        let settings = self
+            .settings
+            .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        cursor
+            .filter(move |(key, _)| *key >= start)
+            .chain(settings.map(|(key, index)| (&**key, *index)))
+    }
+
+    /// Goes through the second keys in ascending order, from `start` until the visitor breaks.
+    pub(super) fn visit_second_keys(&self, start: &[u8], visit: &mut impl FnMut(&[u8]) -> ControlFlow<()>) {
+        for (key, _) in self.second_keys_from(start) {
+            if visit(key).is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Marks the candidates whose subject has a later operation here.
+    pub(super) fn mark_superseded(&self, candidates: &mut [PendingScheduleCandidate]) {
+        for candidate in candidates {
+            let operations = self.subjects.get(&candidate.subject);
+            if let Some(last) = operations.and_then(|operations| operations.indexes.last()) {
+                candidate.compare_with(*last);
+            }
+        }
     }
 
     pub(super) fn is_full(&self, limits: MemtableLimits) -> bool {
@@ -123,11 +180,13 @@ impl SubjectMemtable {
         self.subjects.len() as u64
     }
 
-    /// The operations, in the order of their subjects and indexes. Only the last of each subject has its time.
+    /// The operations, in the order of their subjects and indexes, and then the second keys. Only the last of each subject has its time.
     pub(super) fn entries(&self) -> impl Iterator<Item = (&[u8], LatestSubjectOperation)> {
-        self.subjects.iter().flat_map(|(subject, operations)| {
+        let subjects = self.subjects.iter().flat_map(|(subject, operations)| {
             (0..operations.indexes.len()).map(move |position| (&**subject, operations.at(position)))
-        })
+        });
+        let second_keys = self.second_keys_from(&[]);
+        subjects.chain(second_keys.map(|(key, index)| (key, LatestSubjectOperation { index, time: None })))
     }
 
     pub(super) fn list(&self, page: &mut SubjectListPage) {

@@ -13,6 +13,8 @@
 //! The entries of a node ascend. Each begins with a subject: the number of bytes that it shares with the previous, the number of further
 //! bytes, and these. In a leaf, the index of an operation follows. Otherwise the subject is the last of a child, and the lowest and highest
 //! index, the offset and the length of that child follow. These numbers are the varints of Protocol Buffers.
+//!
+//! The [second keys](super::schedule_keys) of schedules are stored like subjects, but are neither counted nor in the filter.
 
 mod bloom;
 mod node;

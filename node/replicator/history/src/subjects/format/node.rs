@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 
 use prost::encoding::{decode_varint, encode_varint};
-use raftlog_application::attributes::SUBJECT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::times::BTreeLeafTimestamps;
 use super::{IndexBlockExtent, IndexFileReadError};
+use crate::subjects::schedule_keys::KEY_BYTES_MAX;
 
 /// A node is full once it, or its block of times, reaches this size.
 const FULL_BYTES: usize = 4 << 10;
@@ -115,7 +115,7 @@ impl BTreeNodeReader {
         }
         let shared = length(&mut rest)?;
         let further = length(&mut rest)?;
-        if shared > self.subject.len() || shared + further > SUBJECT_BYTES_MAX {
+        if shared > self.subject.len() || shared + further > KEY_BYTES_MAX {
             return Err(INVALID);
         }
         let (text, mut rest) = rest.split_at_checked(further).ok_or(INVALID)?;

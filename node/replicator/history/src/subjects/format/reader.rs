@@ -1,6 +1,8 @@
 //! Reads a file. Only the footer stays in memory, and every block is checked whenever it is read.
 
+use std::cmp::Ordering;
 use std::io;
+use std::ops::ControlFlow;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -15,11 +17,14 @@ use super::{
 use crate::subjects::filter::SubjectPattern;
 use crate::subjects::page::{LatestSubjectOperation, SubjectListPage};
 use crate::subjects::range::{LogSearchDirection, SubjectMatchVisitor};
+use crate::subjects::schedule_keys::{PendingScheduleCandidate, SETTING_TAG};
 
 /// A page ends early once it has read this many nodes of a file, and [`NODES_PER_SUBJECT`] for each subject that it may have. That happens
 /// if few subjects have an operation in its range.
 const NODES_MIN: usize = 32;
 const NODES_PER_SUBJECT: usize = 2;
+/// Asking the filter about more subjects than this costs more than reading their leaf.
+const PROBES_PER_LEAF_MAX: usize = 3;
 
 /// The bytes of a file.
 pub(in crate::subjects) trait IndexByteSource {
@@ -83,6 +88,53 @@ impl<S: IndexByteSource> IndexFileReader<S> {
 
     pub(in crate::subjects) fn list(&self, page: &mut SubjectListPage) -> Result<(), IndexFileReadError> {
         self.walk().list(self.footer.root, self.footer.height, &[], page)
+    }
+
+    /// Goes through the keys in ascending order, from `start` until the visitor breaks.
+    pub(in crate::subjects) fn visit_keys(
+        &self,
+        start: &[u8],
+        visit: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), IndexFileReadError> {
+        self.walk()
+            .visit_keys(self.footer.root, self.footer.height, start, visit)
+            .map(|_| ())
+    }
+
+    /// Whether it lists the setting of a schedule. If not, only the root is read.
+    pub(in crate::subjects) fn has_settings(&self) -> Result<bool, IndexFileReadError> {
+        let mut is_found = false;
+        self.visit_keys(SETTING_TAG, &mut |_: &[u8]| {
+            is_found = true;
+            ControlFlow::Break(())
+        })?;
+        Ok(is_found)
+    }
+
+    /// Marks the candidates whose subject has a later operation here. Their subjects ascend strictly.
+    pub(in crate::subjects) fn mark_superseded(
+        &self,
+        candidates: &mut [PendingScheduleCandidate],
+    ) -> Result<(), IndexFileReadError> {
+        let highest = self.coverage().last.index;
+        self.walk()
+            .mark_superseded(self.footer.root, self.footer.height, highest, candidates)
+    }
+
+    /// Whether a node of this height, with operations up to `highest`, has to be read for these candidates.
+    fn may_supersede(
+        &self,
+        height: u64,
+        highest: OperationIndex,
+        candidates: &[PendingScheduleCandidate],
+    ) -> Result<bool, IndexFileReadError> {
+        let uses_filter = height == 0 && candidates.len() <= PROBES_PER_LEAF_MAX;
+        for candidate in candidates {
+            if candidate.depends_on(highest) && (!uses_filter || self.may_have(&candidate.subject)?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(in crate::subjects) fn entries(&self) -> Result<IndexEntryCursor<'_, S>, IndexFileReadError> {
@@ -171,6 +223,58 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
         Ok(BTreeNodeReader::new(bytes))
     }
 
+    fn visit_keys(
+        &mut self,
+        at: IndexBlockExtent,
+        height: u64,
+        start: &[u8],
+        visit: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, IndexFileReadError> {
+        let mut node = self.node(at)?;
+        let Some(below) = height.checked_sub(1) else {
+            while node.next_operation()?.is_some() {
+                if *node.subject >= *start && visit(&node.subject).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            return Ok(ControlFlow::Continue(()));
+        };
+        while let Some(child) = node.next_child()? {
+            if *node.subject >= *start && self.visit_keys(child.at, below, start, visit)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn mark_superseded(
+        &mut self,
+        at: IndexBlockExtent,
+        height: u64,
+        highest: OperationIndex,
+        candidates: &mut [PendingScheduleCandidate],
+    ) -> Result<(), IndexFileReadError> {
+        if !self.reader.may_supersede(height, highest, candidates)? {
+            return Ok(());
+        }
+        let mut node = self.node(at)?;
+        let Some(below) = height.checked_sub(1) else {
+            return mark_in_leaf(node, candidates);
+        };
+        let mut passed = 0_usize;
+        while passed < candidates.len()
+            && let Some(child) = node.next_child()?
+        {
+            let rest = &mut candidates[passed..];
+            let count = rest.partition_point(|candidate| *candidate.subject <= *node.subject);
+            let within = &mut rest[..count];
+            self.mark_superseded(child.at, below, child.highest, within)?;
+            // The last subject of a child may continue in the next.
+            passed += within.partition_point(|candidate| *candidate.subject < *node.subject);
+        }
+        Ok(())
+    }
+
     /// Offers the subjects below a node. `before` is the subject of the entry that precedes them in the file.
     fn list(
         &mut self,
@@ -253,6 +357,24 @@ impl<S: IndexByteSource> BTreeWalk<'_, S> {
         }
         Ok(())
     }
+}
+
+fn mark_in_leaf(
+    mut leaf: BTreeNodeReader,
+    candidates: &mut [PendingScheduleCandidate],
+) -> Result<(), IndexFileReadError> {
+    let mut current = leaf.next_operation()?;
+    for candidate in candidates {
+        while let Some(index) = current {
+            match leaf.subject.as_slice().cmp(&candidate.subject) {
+                Ordering::Less => {}
+                Ordering::Equal => candidate.compare_with(index),
+                Ordering::Greater => break,
+            }
+            current = leaf.next_operation()?;
+        }
+    }
+    Ok(())
 }
 
 /// Offers the latest operation of each subject of a leaf.

@@ -8,6 +8,7 @@ use raftlog_time::UnixMicros;
 use super::bloom::{self, BLOCK_BYTES, BloomProbe};
 use super::node::{BTreeChildRef, BTreeNodeBuilder};
 use super::{CHECKSUM_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, checksum};
+use crate::subjects::schedule_keys::is_second_key;
 
 /// A file that is being written.
 pub(in crate::subjects) struct IndexFileWriter<W> {
@@ -43,7 +44,7 @@ impl<W: Write> IndexFileWriter<W> {
         index: OperationIndex,
         time: Option<UnixMicros>,
     ) -> io::Result<()> {
-        if subject != self.subject {
+        if subject != self.subject && !is_second_key(subject) {
             let probe = BloomProbe::new(subject, self.filter.len() as u64);
             probe.set(&mut self.filter[usize::try_from(probe.block).expect("the filter is in memory")]);
             self.subjects += 1;
