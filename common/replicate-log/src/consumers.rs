@@ -13,6 +13,7 @@ use raftlog_time::UnixMicros;
 
 use crate::MalformedReplicationMessage;
 use crate::expiry::{ExpiryRecord, ExpiryReviewRequest, decode_record};
+use crate::schedule_batch::DueScheduleBatchOutcome;
 
 /// A message about consumers from a node to its replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub enum ConsumersControl {
     /// The response is [`FromReplicator::Expiry`](crate::FromReplicator::Expiry). The first request comes before [`Begin`](Self::Begin),
     /// unless the log cannot have a cutoff yet.
     ReviewExpiry(Arc<ExpiryReviewRequest>),
+    /// The response to [`FromReplicator::Schedules`](crate::FromReplicator::Schedules).
+    SchedulesSettled(DueScheduleBatchOutcome),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,
 }
@@ -62,6 +65,7 @@ impl ConsumersControl {
             Self::LogTime(time, FeatureGate::Closed) => Event::LogTimeMicros(time.0),
             Self::LogTime(time, FeatureGate::Open) => Event::OpenGateLogTimeMicros(time.0),
             Self::ReviewExpiry(request) => Event::ReviewExpiry(request.encode()),
+            Self::SchedulesSettled(outcome) => Event::SchedulesSettled(outcome.encode()),
             Self::End => Event::End(true),
         };
         v1::ConsumersControl { event: Some(event) }
@@ -82,6 +86,9 @@ impl ConsumersControl {
                 Event::OpenGateLogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Open),
                 Event::ReviewExpiry(request) => {
                     Self::ReviewExpiry(Arc::new(ExpiryReviewRequest::decode(&request)?))
+                }
+                Event::SchedulesSettled(response) => {
+                    Self::SchedulesSettled(DueScheduleBatchOutcome::decode(response))
                 }
                 Event::End(_) => Self::End,
             },

@@ -8,6 +8,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
+use crate::schedule_batch::DueScheduleBatch;
 use crate::{
     ConsumerStateDeltaCheckpoint, ExecutorSnapshotDescriptor, MalformedReplicationMessage, NotExecutedReason,
     OperationPosition, ParkedOperationsReport, RetainedHistory, StateMachineOutputBatch,
@@ -36,6 +37,8 @@ pub enum FromReplicator {
     Checkpoint(ConsumerStateDeltaCheckpoint),
     /// The response to [`ConsumersControl::ReviewExpiry`](crate::ConsumersControl::ReviewExpiry).
     Expiry(v1::ExpiryReviewResponse),
+    /// The next due schedules; the response is [`ConsumersControl::SchedulesSettled`](crate::ConsumersControl::SchedulesSettled).
+    Schedules(DueScheduleBatch),
     /// The next outputs of the state machine.
     Outputs(StateMachineOutputBatch),
     /// A client of the replicator needs a read index; the response is
@@ -205,6 +208,7 @@ impl FromReplicator {
             Self::Parking(report) => Message::Parking(report.encode()),
             Self::Checkpoint(checkpoint) => Message::Checkpoint(checkpoint.encode()),
             Self::Expiry(response) => Message::Expiry(response),
+            Self::Schedules(batch) => Message::Schedules(batch.encode()),
             Self::Outputs(outputs) => Message::Outputs(outputs.encode()),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
             Self::QueryResponse {
@@ -266,6 +270,7 @@ impl FromReplicator {
                     Self::Checkpoint(ConsumerStateDeltaCheckpoint::decode(checkpoint)?)
                 }
                 Message::Expiry(response) => Self::Expiry(response),
+                Message::Schedules(batch) => Self::Schedules(DueScheduleBatch::decode(batch)?),
                 Message::Outputs(outputs) => Self::Outputs(StateMachineOutputBatch::decode(outputs)?),
                 Message::History(_) | Message::ArchiverCall(_) => {
                     return Err(MalformedReplicationMessage(

@@ -23,6 +23,7 @@ mod parking;
 mod record;
 pub mod relayed;
 pub mod schedule;
+pub mod schedule_batch;
 pub mod selection;
 mod to_replicator;
 

@@ -31,6 +31,7 @@ pub struct ScheduleKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScheduleCursor {
     /// The cursor holds only in the cluster with this ID, because a restore may bring back settings that it has passed.
+    /// A leader that has dropped operations XORs the ID with the index of the last of them.
     pub cluster: u64,
     /// The first key that the walk has not passed.
     pub key: ScheduleKey,

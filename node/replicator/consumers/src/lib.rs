@@ -38,6 +38,7 @@ mod log_clock;
 mod owner;
 mod pool;
 mod read;
+pub mod schedules;
 mod settings;
 pub mod stored;
 mod worker_name;
@@ -252,7 +253,7 @@ impl ConsumerCore {
             (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(&mut self.context),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
             (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(&self.context),
-            (_, None) => {}
+            (ConsumersControl::SchedulesSettled(_), _) | (_, None) => {}
         }
         Ok(())
     }

@@ -48,8 +48,8 @@ pub use api::{
     NodeSoftState, NodeStatusSummary, ObservedReplicatorStatus, OperationPosition, PeerBootstrapState,
     Proposal, ProposalBatch, ProposalRejection, ProposalStreamId, QueryRejectionKind, ReadIndexCounts,
     RecoverySourceCluster, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction,
-    ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId, SessionStats, SnapshotChunk,
-    SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineDivergenceVerdict,
+    ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId, ScheduleFiringCounts, SessionStats,
+    SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineDivergenceVerdict,
     StateMachineHealth, StateMachineQuery, StateMachineQueryError, StateMachineQueryResult, SubjectLookupId,
     SubjectLookupResponse, TakeSnapshotError, ToReplicator, UnreachablePeer,
 };

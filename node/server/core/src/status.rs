@@ -8,7 +8,7 @@ use raftlog_time::MonotonicTime;
 use super::api::{
     AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
     NodeCoreStatus, NodeSoftState, NodeStatusSummary, ObservedReplicatorStatus, ReadIndexCounts,
-    SessionStats,
+    ScheduleFiringCounts, SessionStats,
 };
 use super::{NodeCore, NodeMembershipPhase};
 
@@ -78,6 +78,8 @@ impl NodeCore {
             log_time_offset_micros: None,
             event_store_obstacle: None,
             expiry: None,
+            schedules: None,
+            firings: ScheduleFiringCounts::default(),
             configuration: standing.configuration,
             parent: None,
             log_start: None,

@@ -146,6 +146,14 @@ raftlog_metrics::declare! {
         expiry_announced: Family<ExpiryPrefixLabel, UnsignedGauge> = "raftlog_node_expiry_announced",
         /// 1 while this leader has a rule of `--expire` that cannot act; `raftctl expiry status` says why
         expiry_blocked: UnsignedGauge = "raftlog_node_expiry_blocked",
+        /// On the leader: no pending schedule is later than this. It also grows while the leader cannot search for due schedules
+        schedules_late: UnsignedGauge = "raftlog_node_schedules_late_seconds",
+        /// Schedules that this node has fired as the leader
+        schedules_fired: Counter = "raftlog_node_schedules_fired",
+        /// Schedules that could not fire, and got a marker with the reason
+        schedules_failed: Counter = "raftlog_node_schedules_failed",
+        /// Batches of due schedules that had to be read again, as after an erasure or on a full disk
+        schedule_batches_retried: Counter = "raftlog_node_schedule_batches_retried",
         /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
         unverified_bytes: UnsignedGauge = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
@@ -322,6 +330,9 @@ impl NodeMetrics {
         self.subject_lookups_waiting.set(status.conditions.lookups);
         self.observe_history(status);
         self.observe_expiry(status.expiry.as_deref());
+        let schedules = status.schedules.as_ref();
+        self.schedules_late
+            .set(schedules.map_or(0, |schedules| schedules.late_seconds));
     }
 
     fn observe_expiry(&self, expiry: Option<&v1::ExpiryStatus>) {
@@ -442,6 +453,9 @@ impl NodeMetrics {
         }
         for (counter, count) in [
             (&self.ticks, now.ticks),
+            (&self.schedules_fired, now.firings.fired),
+            (&self.schedules_failed, now.firings.failed),
+            (&self.schedule_batches_retried, now.firings.retried_batches),
             (&self.consumer_checkpoints, now.consumers.checkpoints.appended),
             (&self.consumer_checkpoint_bytes, now.consumers.checkpoints.bytes),
             (&self.sessions_evicted, now.sessions.evicted),

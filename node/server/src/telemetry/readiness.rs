@@ -270,6 +270,8 @@ pub(crate) mod tests {
             log_time_offset_micros: None,
             event_store_obstacle: None,
             expiry: None,
+            schedules: None,
+            firings: raftlog_core::ScheduleFiringCounts::default(),
             elected_by: None,
             disks: raftlog_core::DiskProblems::default(),
             retention: raftlog_core::LogRetentionStatus::default(),

@@ -126,6 +126,7 @@ pub(crate) fn status_to_wire(
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
         expiry: status.expiry.as_deref().cloned(),
+        schedules: status.schedules.clone(),
         history: history_to_wire(status),
         feature_gate: gate_to_wire(status, core, config),
         rejected_archiver: rejected_archiver(status).unwrap_or_default(),

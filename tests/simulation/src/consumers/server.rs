@@ -215,7 +215,7 @@ impl ConsumerCoreWithOracle {
                 self.epoch.is_full = *is_full;
             }
             ConsumersControl::Committed => self.epoch.awaits_commit = false,
-            ConsumersControl::ReviewExpiry(_) => {}
+            ConsumersControl::ReviewExpiry(_) | ConsumersControl::SchedulesSettled(_) => {}
             ConsumersControl::Handover => self.begin_handover(),
         }
         let result = self.core.control(now, control);

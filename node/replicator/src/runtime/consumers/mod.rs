@@ -12,6 +12,7 @@ mod members;
 mod metrics;
 mod pool_size;
 mod query;
+mod schedules;
 mod task;
 
 use std::sync::Arc;

@@ -23,6 +23,7 @@ use tracing::warn;
 
 use super::calls::{administrator, new_call};
 use super::events::{ConsumerCallResponder, ConsumerTaskEvent, NodeStreamSenders};
+use super::schedules::ScheduleWalkDriver;
 use super::{ConsumerEpochReadiness, ConsumerRuntime};
 
 /// After one event, the task takes up to this many more that are already waiting, before it polls the core.
@@ -34,6 +35,7 @@ type ConsumerReadId = (ConsumerGeneration, u64);
 pub(super) struct ConsumerTask {
     node: NodeNumber,
     core: ConsumerCore,
+    schedules: ScheduleWalkDriver,
     shared: Arc<ConsumerRuntime>,
     stream: Option<NodeStreamSenders>,
     /// The calls that the core has accepted, and not responded to yet.
@@ -58,6 +60,7 @@ impl ConsumerTask {
         Self {
             node,
             core: ConsumerCore::new(ConsumerLimits::default(), rand::random()),
+            schedules: ScheduleWalkDriver::new(Arc::clone(&shared.history.reader)),
             shared,
             stream: None,
             responders: HashMap::new(),
@@ -87,6 +90,7 @@ impl ConsumerTask {
                 Ok(()) = erasures.changed() => {}
                 Ok(()) = cutoffs.changed() => {}
                 Some(result) = self.expiry_query.join_next() => self.handle_expiry_result(result),
+                () = self.schedules.handle_next_event(), if self.stream.is_some() => {}
                 Some(event) = events.recv() => self.handle_event(event),
                 Some(result) = self.reading.join_next() => self.handle_read_result(result),
                 () = &mut timer, if deadline != MonotonicTime::NEVER => deadline = MonotonicTime::NEVER,
@@ -107,12 +111,13 @@ impl ConsumerTask {
             for effect in self.core.poll(now, commit) {
                 self.run_effect(effect);
             }
+            self.schedules.poll(now, self.stream.as_ref());
             self.publish();
             if let Some(stopped) = self.stopped.take_if(|_| self.core.has_stopped()) {
                 // The process may have stopped waiting.
                 let _ = stopped.send(());
             }
-            let next = self.core.deadline();
+            let next = self.core.deadline().min(self.schedules.deadline());
             if next != deadline && next != MonotonicTime::NEVER {
                 timer.as_mut().reset(Instant::now() + (next - now));
             }
@@ -159,6 +164,7 @@ impl ConsumerTask {
 
     /// Passes a message of the node to the core. After an invalid part of a table, the other parts are skipped, and no epoch begins.
     fn control(&mut self, control: ConsumersControl) {
+        self.schedules.control(&control);
         let control = match control {
             ConsumersControl::Load(_) if self.is_table_invalid => return,
             ConsumersControl::Begin(_) if self.is_table_invalid => ConsumersControl::End,

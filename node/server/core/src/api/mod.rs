@@ -50,7 +50,8 @@ pub use response::{
 pub use status::{
     AppendConditionStats, ConsumerCheckpointCounts, ConsumerTableStats, DiskProblems, IdempotencyKeyStats,
     LogRetentionStatus, MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary,
-    ObservedReplicatorStatus, SessionStats, SnapshotFailure, StateMachineHealth, UnreachablePeer,
+    ObservedReplicatorStatus, ScheduleFiringCounts, SessionStats, SnapshotFailure, StateMachineHealth,
+    UnreachablePeer,
 };
 
 /// A message to the replicator.

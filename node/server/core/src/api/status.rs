@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftlog_application::feature_gate::{ArchiverCall, FeatureGateBlocker};
 use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_proto::v1::{ExecutorStatus, ExpiryStatus};
+use raftlog_proto::v1::{ExecutorStatus, ExpiryStatus, ScheduleStatus};
 use raftlog_raft::ReadIndexCounts;
 use raftlog_raft::effect::ElectionCause;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
@@ -174,6 +174,10 @@ pub struct NodeCoreStatus {
     pub event_store_obstacle: Option<EventStoreObstacle>,
     /// The rules of expiry, and on a leader their state; `None` without rules and cutoffs.
     pub expiry: Option<Box<ExpiryStatus>>,
+    /// How late schedules are; `None` unless this node leads, and its replicator has found a schedule.
+    pub schedules: Option<ScheduleStatus>,
+    /// The schedules that this node has fired.
+    pub firings: ScheduleFiringCounts,
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<MembershipConfig>,
     /// The cluster that this cluster was recovered from, if any.
@@ -264,6 +268,17 @@ pub struct ConsumerTableStats {
     pub checkpoints: ConsumerCheckpointCounts,
     /// This leader appends no checkpoints, because a log or disk is nearly full.
     pub is_full: bool,
+}
+
+/// The work of a node for schedules since its start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ScheduleFiringCounts {
+    /// Schedules whose operation it has appended.
+    pub fired: u64,
+    /// Schedules that got only a marker with a reason.
+    pub failed: u64,
+    /// Batches whose rest the replicator had to read again.
+    pub retried_batches: u64,
 }
 
 /// The checkpoints of consumers that a node has appended as leader.

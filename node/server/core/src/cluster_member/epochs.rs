@@ -175,6 +175,12 @@ impl ConsumerEpochManager {
         }
     }
 
+    /// Whether the epoch with this number goes on, and the node still leads in its term.
+    pub(super) fn is_current(&self, number: u64, raft: &RaftReplica) -> bool {
+        number == self.number
+            && matches!(&self.state, ConsumerEpochState::Active(epoch) if leads_in(raft, epoch.term))
+    }
+
     pub(super) fn part_taken(&mut self) {
         self.is_part_queued = false;
     }

@@ -20,6 +20,7 @@ mod removal;
 mod replicator;
 mod responses;
 mod retroactive_outputs;
+mod schedules;
 mod snapshot_check;
 mod snapshot_reads;
 mod snapshots;

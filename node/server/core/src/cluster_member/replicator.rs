@@ -14,6 +14,7 @@ use super::execution_health::ExecutionHealth;
 use super::machine_health::StateMachineMonitor;
 use super::outputs::StateMachineOutputFetcher;
 use super::retroactive_outputs::ReplayEmittedOutputDetector;
+use super::schedules::ScheduleFiringMonitor;
 use super::wal_io::{WalReadPurpose, WalReadRange};
 use super::{JoinedNodeCore, feed_context};
 use crate::api::{
@@ -36,6 +37,7 @@ pub(super) struct ReplicatorConnectionState {
     pub(super) feed: NodeToReplicatorSender,
     pub(super) throttle: CommitNotificationThrottle,
     pub(super) epochs: ConsumerEpochManager,
+    pub(super) schedules: ScheduleFiringMonitor,
     pub(super) output_fetcher: StateMachineOutputFetcher,
     reads: ReadIndexRequestTracker,
     pub(super) health: ExecutionHealth,
@@ -59,6 +61,7 @@ impl ReplicatorConnectionState {
             feed: NodeToReplicatorSender::new(cluster),
             throttle: CommitNotificationThrottle::default(),
             epochs: ConsumerEpochManager::default(),
+            schedules: ScheduleFiringMonitor::default(),
             output_fetcher: StateMachineOutputFetcher::default(),
             reads: ReadIndexRequestTracker::default(),
             health: ExecutionHealth::default(),
@@ -261,6 +264,7 @@ impl JoinedNodeCore {
             FromReplicator::Expiry(response) => {
                 self.replicator.epochs.expiry_reviewed(response, &self.expiry);
             }
+            FromReplicator::Schedules(batch) => self.fire_schedules(now, &batch, outputs),
             FromReplicator::Outputs(emitted) => self.replicator.output_fetcher.received(emitted),
             // The runtime passes results directly to the clients that wait for them.
             FromReplicator::Results(_) => {}

@@ -86,6 +86,8 @@ impl JoinedNodeCore {
         status.log_time_offset_micros = raft.log_time_offset(now);
         status.event_store_obstacle = self.event_store_obstacle(now);
         status.expiry = self.expiry_status(now).map(Box::new);
+        status.schedules = self.schedule_status(now);
+        status.firings = self.replicator.schedules.counts;
         status.leader = self.raft.known_leader();
         status.execution_mark = raft.execution_mark();
         status.persisted_index = log.operation_index_at(raft.persisted_index());

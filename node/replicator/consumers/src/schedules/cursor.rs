@@ -1,0 +1,94 @@
+//! The position of the walk, and the cursor by which the next leader continues it.
+//!
+//! The position is valid for the operations that the walk has seen, and goes back if a new operation could have a lower key. A cursor
+//! has to be valid for ever, so it stays at or below the lowest key that a future operation can have.
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
+use raftlog_time::{MonotonicTime, UnixMicros};
+
+use super::ScheduleWalkLimits;
+
+/// The lowest key above this one.
+pub(super) fn key_after(key: ScheduleKey) -> ScheduleKey {
+    ScheduleKey {
+        time: key.time,
+        index: key.index.saturating_add(1),
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct ScheduleCursorTracker {
+    limits: ScheduleWalkLimits,
+    /// No setting that was seen and has a lower key is pending at the end of the node's log.
+    pub(super) position: ScheduleKey,
+    /// The time of the last operation that was seen, and the index after it.
+    lowest_future_key: ScheduleKey,
+    /// `None` until an operation was seen.
+    stored: Option<ScheduleCursor>,
+    /// A stored cursor below this key is worth an operation.
+    milestone: ScheduleKey,
+    keys_since_milestone: usize,
+    next_operation: MonotonicTime,
+}
+
+impl ScheduleCursorTracker {
+    pub(super) fn new(now: MonotonicTime, limits: ScheduleWalkLimits) -> Self {
+        Self {
+            limits,
+            position: ScheduleKey::default(),
+            lowest_future_key: ScheduleKey::default(),
+            stored: None,
+            milestone: ScheduleKey::default(),
+            keys_since_milestone: 0,
+            next_operation: now + limits.cursor_interval,
+        }
+    }
+
+    /// `None` until an operation was seen.
+    pub(super) fn first_unseen(&self) -> Option<OperationIndex> {
+        self.stored.map(|_| self.lowest_future_key.index)
+    }
+
+    /// Takes the time of the first unseen operation, the time and index of the last, and the cursor in the log.
+    pub(super) fn operations_seen(
+        &mut self,
+        first_time: UnixMicros,
+        last: ScheduleKey,
+        stored: ScheduleCursor,
+    ) {
+        let lowest_new_key = ScheduleKey {
+            time: first_time,
+            index: self.lowest_future_key.index,
+        };
+        self.position = self.position.min(lowest_new_key);
+        self.position = self.position.max(stored.key);
+        self.milestone = self.milestone.min(self.position);
+        self.lowest_future_key = key_after(last);
+        self.stored = Some(stored);
+    }
+
+    pub(super) fn advance(&mut self, position: ScheduleKey, keys: usize) {
+        self.position = position;
+        self.keys_since_milestone += keys;
+        if self.keys_since_milestone >= self.limits.cursor_keys {
+            self.keys_since_milestone = 0;
+            self.milestone = position;
+        }
+    }
+
+    /// The cursor to store for a position.
+    pub(super) fn cursor_at(&self, position: ScheduleKey) -> Option<ScheduleCursor> {
+        let key = position.min(self.lowest_future_key);
+        self.stored.map(|stored| ScheduleCursor { key, ..stored })
+    }
+
+    /// The cursor for an operation of its own, if one is due. In an idle log, the first such operation only brings the time up to date.
+    pub(super) fn take_due_cursor(&mut self, now: MonotonicTime) -> Option<ScheduleCursor> {
+        if now < self.next_operation || self.stored?.key >= self.milestone {
+            return None;
+        }
+        self.next_operation = now + self.limits.cursor_interval;
+        self.cursor_at(self.position)
+    }
+}

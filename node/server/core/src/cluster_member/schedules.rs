@@ -1,0 +1,128 @@
+//! The node's half of the [exchange by which schedules fire](raftlog_replicate_log::schedule_batch), and the status that follows from it.
+
+use std::time::Duration;
+
+use raftlog_proto::v1::{self, ScheduleWalkObstacle};
+use raftlog_raft::ids::Term;
+use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::schedule::ScheduleFiringOutcome;
+use raftlog_replicate_log::schedule_batch::{DueScheduleBatch, DueScheduleBatchOutcome};
+use raftlog_time::{MonotonicTime, UnixMicros};
+
+use super::JoinedNodeCore;
+use crate::api::{NodeOutput, ScheduleFiringCounts, ToReplicator};
+
+/// A replicator that walks sends its batches more often than this, even if its searches time out.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+const SILENT: &str = "the leader's replicator does not report: check that it runs, or transfer leadership";
+const NOT_INDEXED: &str =
+    "the leader's replicator has not indexed the whole log: wait for it, or transfer leadership";
+const UNREADABLE: &str =
+    "the leader's replicator cannot read an operation: see its log, and transfer leadership";
+const BLOCKED: &str = "the leader cannot append now: check the members' disks, and that a majority keeps up";
+
+#[derive(Debug, Default)]
+pub(super) struct ScheduleFiringMonitor {
+    pub(super) counts: ScheduleFiringCounts,
+    last_batch: Option<ScheduleWalkReport>,
+}
+
+/// The state of the walk when a batch arrived.
+#[derive(Debug, Clone, Copy)]
+struct ScheduleWalkReport {
+    term: Term,
+    arrived: MonotonicTime,
+    log_time: UnixMicros,
+    reached_time: UnixMicros,
+    obstacle: ScheduleWalkObstacle,
+    /// Why the node could not append the schedules at `reached_time`.
+    rejection: Option<ScheduleFiringOutcome>,
+}
+
+impl JoinedNodeCore {
+    pub(super) fn fire_schedules(
+        &mut self,
+        now: MonotonicTime,
+        batch: &DueScheduleBatch,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
+        if !self.replicator.epochs.is_current(batch.epoch, &self.raft) {
+            return;
+        }
+        let (settled, rejection) = self.append_firings(now, batch);
+        if let Some(cursor) = batch.cursor {
+            // The replicator finds out from the log whether it was appended.
+            self.raft.append_schedule_cursor(now, cursor.operation());
+        }
+        let time = self.raft.next_time(now);
+        let earlier = self.last_walk_report();
+        let reached_time = batch
+            .reached_time
+            .or(earlier.map(|report| report.reached_time))
+            .unwrap_or(time);
+        let without_progress = earlier.filter(|report| report.reached_time == reached_time);
+        let earlier_rejection = without_progress.and_then(|report| report.rejection);
+        self.replicator.schedules.last_batch = Some(ScheduleWalkReport {
+            term: self.raft.term(),
+            arrived: now,
+            log_time: time,
+            reached_time,
+            obstacle: batch.obstacle,
+            rejection: rejection.or(earlier_rejection).filter(|_| settled == 0),
+        });
+        let log = self.raft.log();
+        let response = ConsumersControl::SchedulesSettled(DueScheduleBatchOutcome {
+            settled,
+            time,
+            last_index: log.operation_index_at(log.last().index),
+        });
+        outputs.push(NodeOutput::Replicator(ToReplicator::Consumers(response)));
+    }
+
+    /// Returns the number of settled firings, and the outcome that has ended the batch early. Going on would break the order, and let a
+    /// cursor pass a pending schedule.
+    fn append_firings(
+        &mut self,
+        now: MonotonicTime,
+        batch: &DueScheduleBatch,
+    ) -> (usize, Option<ScheduleFiringOutcome>) {
+        let counts = &mut self.replicator.schedules.counts;
+        for (settled, firing) in batch.firings.iter().enumerate() {
+            let is_only_marker = firing.operations.count() == 1;
+            match self.raft.append_firing(now, firing, batch.read_through) {
+                ScheduleFiringOutcome::Appended if is_only_marker => counts.failed += 1,
+                ScheduleFiringOutcome::Appended => counts.fired += 1,
+                ScheduleFiringOutcome::Superseded => {}
+                rejection @ (ScheduleFiringOutcome::Early
+                | ScheduleFiringOutcome::Outdated
+                | ScheduleFiringOutcome::Blocked) => {
+                    counts.retried_batches += 1;
+                    return (settled, Some(rejection));
+                }
+            }
+        }
+        (batch.firings.len(), None)
+    }
+
+    fn last_walk_report(&self) -> Option<ScheduleWalkReport> {
+        let report = self.replicator.schedules.last_batch;
+        report.filter(|report| self.raft.is_leader() && report.term == self.raft.term())
+    }
+
+    pub(super) fn schedule_status(&self, now: MonotonicTime) -> Option<v1::ScheduleStatus> {
+        let report = self.last_walk_report()?;
+        let silence = now - report.arrived;
+        let obstacle = match (report.obstacle, report.rejection) {
+            _ if silence > SILENCE_MAX => SILENT,
+            (ScheduleWalkObstacle::Unreadable, _) => UNREADABLE,
+            (_, Some(ScheduleFiringOutcome::Blocked)) => BLOCKED,
+            (ScheduleWalkObstacle::NotIndexed, _) | (_, Some(ScheduleFiringOutcome::Outdated)) => NOT_INDEXED,
+            _ => "",
+        };
+        Some(v1::ScheduleStatus {
+            late_seconds: (report.log_time + silence - report.reached_time).as_secs(),
+            obstacle: obstacle.to_owned(),
+        })
+    }
+}
