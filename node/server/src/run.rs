@@ -51,6 +51,7 @@ use crate::grpc::operations::OperationsService;
 use crate::grpc::query_forward::StateMachineQueryForwarder;
 use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
 use crate::grpc::serve::{self, NodeGrpcServices};
+use crate::grpc::submit::append::schedules::ScheduleOutcomeReader;
 use crate::handle::{COMMANDS_MAX, NodeCoreHandle};
 use crate::http_api::NodeHttpBackend;
 use crate::lifecycle::ShutdownTokens;
@@ -580,6 +581,7 @@ fn services(
             metrics.clone(),
         )),
         limits: RequestMemoryLimits::new(&metrics),
+        schedule_outcomes: Arc::new(ScheduleOutcomeReader::new(Arc::clone(&history))),
         prefix_warnings: PrefixConditionWarningLimiter::default(),
         metrics: metrics.clone(),
         request_logs,

@@ -13,6 +13,7 @@ pub mod identity;
 pub mod node;
 pub mod parked;
 pub mod replicator;
+pub mod schedule;
 pub mod seeds;
 pub mod snapshots;
 pub mod stream;

@@ -524,8 +524,8 @@ mod tests {
                 key: IdempotencyDigest([key, 0]),
                 content: IdempotencyDigest([number as u64, 0]),
             }),
-            untraced_content: None,
             submitter: SubmitterIdentity::default(),
+            ..Proposal::default()
         })
     }
 

@@ -6,6 +6,7 @@
 mod copy;
 mod cutoffs;
 mod erasure;
+mod schedules;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use raftlog_time::UnixMicros;
 pub use copy::CopyOperationsRequest;
 pub use cutoffs::MemberCutoffsRequest;
 pub use erasure::{ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest};
+pub use schedules::{SCHEDULE_OUTCOMES_MAX, ScheduleOutcomesRequest};
 pub use search::{
     FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
     LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
@@ -55,6 +57,8 @@ pub enum AnyHistoryRequest {
     ErasureProgress(ErasureProgressRequest),
     /// Reports the cutoffs of expiry.
     MemberCutoffs(MemberCutoffsRequest),
+    /// Reports the outcomes of settings and cancellations.
+    ScheduleOutcomes(ScheduleOutcomesRequest),
 }
 
 impl AnyHistoryRequest {
@@ -76,6 +80,9 @@ impl AnyHistoryRequest {
             Wanted::CutoffsInCluster(cluster) => Self::MemberCutoffs(MemberCutoffsRequest {
                 cluster: ClusterId::new(cluster)?,
             }),
+            Wanted::ScheduleOutcomes(operations) => {
+                Self::ScheduleOutcomes(ScheduleOutcomesRequest::decode(operations)?)
+            }
             Wanted::ErasureRange(erasure) => Self::ErasureRange(ErasureRangeRequest { erasure }),
             Wanted::Erasure(erasure) => Self::ErasureProgress(ErasureProgressRequest { erasure, commit: to }),
         })

@@ -6,6 +6,8 @@
 mod firing;
 mod record;
 mod request;
+#[cfg(test)]
+mod tests;
 
 pub use firing::firing_of;
 pub use raftlog_application::schedule::{ScheduleFiring, ScheduleFiringOutcome, ScheduleUse};

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use crate::attributes::SubmitterIdentity;
 use crate::entry::{ClientSessionSequence, PlainOperation, SubmissionOperations};
+use crate::feature_gate::FeatureGateBlocker;
 use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use crate::schedule::ScheduleUse;
 use crate::session::opened_id;
@@ -166,6 +167,8 @@ pub enum ProposalRejection {
     ForeignSession,
     /// The cluster is below this feature level, for that reason.
     FeatureUnavailable(FeatureLevel, FeatureLevelBlocker),
+    /// The cluster has the feature level for schedules, but may not use them yet.
+    SchedulesGated(FeatureGateBlocker),
     /// An operation with the subject of a condition has a higher index than the condition allows.
     ConditionFailed {
         /// The subject.

@@ -20,6 +20,7 @@ use crate::grpc::member_status::MemberStatusClient;
 use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::query_forward::StateMachineQueryForwarder;
 use crate::grpc::rejection;
+use crate::grpc::submit::append::schedules::ScheduleOutcomeReader;
 use crate::handle::NodeCoreHandle;
 use crate::lifecycle::ShutdownTokens;
 use crate::replicator::results::{ExecutionResultWaiters, OperationExecutionOutcome};
@@ -41,6 +42,7 @@ pub(crate) struct OperationsService {
     pub(crate) prefix_warnings: PrefixConditionWarningLimiter,
     pub(crate) executed: watch::Receiver<OperationIndex>,
     pub(crate) results: ExecutionResultWaiters,
+    pub(crate) schedule_outcomes: Arc<ScheduleOutcomeReader>,
     pub(crate) lifecycle: ShutdownTokens,
     pub(crate) guard: AccessGuard,
 }

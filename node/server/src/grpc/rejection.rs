@@ -17,6 +17,9 @@ use raftlog_core::{
     TakeSnapshotError,
 };
 
+/// The name of the feature in rejections.
+pub(crate) const SCHEDULE_FEATURE: &str = "scheduling";
+
 /// The error for a proposal that failed.
 pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
     match rejection {
@@ -24,6 +27,7 @@ pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
         ProposalRejection::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
         ProposalRejection::Backpressure => backpressure(),
         ProposalRejection::FeatureUnavailable(needed, blocker) => feature_unavailable(needed, blocker),
+        ProposalRejection::SchedulesGated(blocker) => gate_closed(SCHEDULE_FEATURE, &blocker, None),
         ProposalRejection::ConditionFailed { subject, index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_FAILED,
@@ -117,10 +121,11 @@ pub(crate) fn log_full(failure: Option<&str>) -> Status {
     error::status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
 }
 
-/// The error for an `Append` below feature level 3.
+/// The error for an `Append` below the feature level that it needs.
 pub(crate) fn feature_unavailable(needed: FeatureLevel, why: impl Display) -> Status {
     let feature = match needed {
         FeatureLevel::MORE_HEADERS => "an operation with more than 16 headers",
+        FeatureLevel::EXPIRY => SCHEDULE_FEATURE,
         _ => "Append",
     };
     let message =

@@ -20,7 +20,7 @@ use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 
-use crate::{FuzzInputChunk, input, node, replicator, wal};
+use crate::{FuzzInputChunk, input, node, replicator, schedule, wal};
 
 /// The environment variable that gives a directory: a target that is started with it writes its seeds there, and
 /// exits.
@@ -67,6 +67,7 @@ fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     seeds.extend(level_3::seeds());
     seeds.extend(level_4::seeds());
     seeds.extend(level_5::seeds());
+    seeds.extend(schedule::SEEDS.map(|(name, text)| ("schedule", name, text.as_bytes().to_vec())));
     seeds
 }
 

@@ -212,7 +212,9 @@ impl SimCluster {
                 }
                 ProposalRejection::InvalidOperation(_) => CoveragePoint::ConditionInvalid,
                 ProposalRejection::SequenceReused(_) => CoveragePoint::SequenceReused,
-                ProposalRejection::FeatureUnavailable(..) => CoveragePoint::FeatureUnavailable,
+                ProposalRejection::FeatureUnavailable(..) | ProposalRejection::SchedulesGated(_) => {
+                    CoveragePoint::FeatureUnavailable
+                }
                 ProposalRejection::ConditionFailed { .. } => CoveragePoint::ConditionFailed,
                 ProposalRejection::ConditionTooOld { .. } => CoveragePoint::ConditionTooOld,
                 ProposalRejection::KeyReused(_) => CoveragePoint::KeyReused,

@@ -168,8 +168,8 @@ impl SimCluster {
                     key,
                     content: IdempotencyDigest([number, 1]),
                 }),
-                untraced_content: None,
                 submitter: submitter(writer),
+                ..Proposal::default()
             })
         });
         let now = self.now;

@@ -41,7 +41,7 @@ pub(super) async fn range(
     })
 }
 
-async fn await_commit(index: u64, shared: &ReplicatorGrpcState) -> Result<(), Status> {
+pub(super) async fn await_commit(index: u64, shared: &ReplicatorGrpcState) -> Result<(), Status> {
     let mut commit = shared.handle.commit();
     let reached = commit.wait_for(|commit| commit.0 >= index).await;
     reached.map(drop).map_err(|_| wire::stopping())

@@ -15,6 +15,7 @@ mod relayed;
 pub(super) mod replicate_log;
 mod reports;
 mod result_log;
+mod schedule_outcomes;
 mod sending;
 pub(super) mod serve;
 pub(super) mod shared;

@@ -28,7 +28,7 @@ use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{
     AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
-    MemberCutoffsRequest,
+    MemberCutoffsRequest, ScheduleOutcomesRequest,
 };
 use raftlog_replicate_log::relayed::{
     AFFORDABLE_POOL_SIZE, BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED,
@@ -48,7 +48,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::runtime::grpc::archivers::ArchiverRegistry;
 use crate::runtime::grpc::reports::ReplicatorProgressStream;
 use crate::runtime::grpc::shared::ReplicatorGrpcState;
-use crate::runtime::grpc::{erasure, lookups, parked, relayed, wire};
+use crate::runtime::grpc::{erasure, lookups, parked, relayed, schedule_outcomes, wire};
 use crate::runtime::handle::{
     InboundNodeMessage, OutboundNodeChannels, ReplicatorCoreHandle, ReplicatorCoreRequest,
 };
@@ -253,6 +253,7 @@ impl Replicator for ReplicatorService {
                 AnyHistoryRequest::CopyOperations(_)
                     | AnyHistoryRequest::ErasureProgress(_)
                     | AnyHistoryRequest::MemberCutoffs(_)
+                    | AnyHistoryRequest::ScheduleOutcomes(_)
             )
         );
         if !is_unrestricted {
@@ -267,6 +268,10 @@ impl Replicator for ReplicatorService {
             AnyHistoryRequest::CopyOperations(request) => {
                 let copied = self.copy(request).await?;
                 Some(history_response::<CopyOperationsRequest>(copied))
+            }
+            AnyHistoryRequest::ScheduleOutcomes(request) => {
+                let outcomes = schedule_outcomes::serve(request, &self.shared).await?;
+                Some(history_response::<ScheduleOutcomesRequest>(outcomes))
             }
             AnyHistoryRequest::MemberCutoffs(request) => Some(history_response::<MemberCutoffsRequest>(
                 self.cutoffs_in(request.cluster),

@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_time::UnixMicros;
 
-use super::ExpiryRecord;
+use super::{EXPIRE_SUBJECT, ExpiryRecord};
+use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::LogEntry;
 
 /// The last committed record since the snapshot with which the log began, and the uncommitted records.
@@ -50,8 +51,8 @@ impl RecentExpiryRecords {
 
     pub(crate) fn apply(&mut self, entry: &LogEntry, time: UnixMicros) {
         if let Some(submission) = entry.payload.submission()
-            && submission.uses_gated_feature()
-            && let Some((_, data)) = submission.operations.parts().next()
+            && let Some((envelope, data)) = submission.operations.parts().next()
+            && EncodedSubjectAndHeaders::subject_of(envelope) == EXPIRE_SUBJECT.as_bytes()
         {
             // A tombstone counts as an empty record, as in the replicator's search.
             let record = ExpiryRecord::decode(entry.operation_index, data).unwrap_or_default();

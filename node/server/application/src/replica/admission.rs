@@ -14,8 +14,10 @@ use crate::entry::{
     CLIENT_ID_BYTES_MAX, ClientSessionSequence, OPERATION_BYTES_MAX, Payload, PlainOperation, Submission,
     SubmissionOperations,
 };
+use crate::feature_gate::FeatureGateBlocker;
 use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint, IdempotencyKeyRecord};
 use crate::proposal::{Proposal, ProposalBatch, ProposalRejection, ProposalStreamId};
+use crate::schedule::ScheduleUse;
 use crate::session::owner::{self, ForeignSessionError, OWNER_BYTES_MAX};
 use crate::session::{self, SessionSequenceStatus};
 
@@ -218,6 +220,14 @@ impl RaftReplica {
         // The level is committed, because a leader pauses while it raises the level.
         if state.feature_level < FeatureLevel::MORE_HEADERS && operations.has_many_headers() {
             return Err(self.level_rejection(now, FeatureLevel::MORE_HEADERS));
+        }
+        if proposal.schedule_use != ScheduleUse::None
+            && let Some(blocker) = self.feature_gate_blocker(now)
+        {
+            return Err(match blocker {
+                FeatureGateBlocker::Level => self.level_rejection(now, FeatureLevel::EXPIRY),
+                FeatureGateBlocker::OldArchiver { .. } => ProposalRejection::SchedulesGated(blocker),
+            });
         }
         plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)?, return Ok(ProposalAdmissionDecision::RejectPermanently(rejected)));
         if let Some(stamp) = &mut proposal.session

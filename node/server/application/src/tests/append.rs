@@ -29,8 +29,8 @@ pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, 
         conditions: conditions.iter().map(condition).collect(),
         session: None,
         key: None,
-        untraced_content: None,
         submitter: SubmitterIdentity::new("cn:shop".into()).unwrap(),
+        ..Proposal::default()
     }
 }
 

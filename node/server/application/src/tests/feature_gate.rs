@@ -8,6 +8,7 @@ use super::append::submission;
 use super::*;
 use crate::feature_gate::ArchiverVersion::{self, Current, Old};
 use crate::feature_gate::{ArchiverCall, FeatureGateBlocker, FeatureGateState};
+use crate::schedule::ScheduleUse;
 use crate::table::{KvTableGroupChange, ReplicatedKvTableDelta};
 
 impl RaftTestCluster {
@@ -74,7 +75,7 @@ impl RaftTestCluster {
     }
 }
 
-fn started() -> (RaftTestCluster, u64) {
+pub(super) fn started() -> (RaftTestCluster, u64) {
     let mut cluster = RaftTestCluster::new(3).with_replicators();
     cluster.set_hour(0);
     let leader = cluster.elect();
@@ -153,4 +154,22 @@ fn the_first_use_counts_once_it_is_committed_and_keeps_the_gate_open() {
     let rejected = cluster.members[&second].archiver_call().unwrap();
     assert!(rejected.shows_old_archiver(cluster.now));
     assert!(!rejected.shows_old_archiver(cluster.now + Duration::from_hours(48)));
+}
+
+#[test]
+fn a_schedule_needs_the_gate_and_uses_it_at_any_position_in_its_submission() {
+    let with_schedule = |id| Proposal {
+        schedule_use: ScheduleUse::Cancels,
+        ..submission(id, &["a", "$schedule/a#b"], &[])
+    };
+    let (mut cluster, leader) = started();
+    cluster.archiver_calls(leader, Old, Duration::ZERO);
+    cluster.append(leader, vec![with_schedule(1)]);
+    let gated = ProposalRejection::SchedulesGated(cluster.gate_blocker(leader).unwrap());
+    assert_eq!(cluster.outcome(1), Some(Err(gated)));
+
+    cluster.archiver_calls(leader, Current, Duration::ZERO);
+    cluster.append(leader, vec![with_schedule(2)]);
+    assert_eq!(cluster.outcome(2), Some(Ok(1)));
+    assert_eq!(cluster.gate_in_snapshot(leader), FeatureGateState::Used);
 }

@@ -10,6 +10,7 @@ mod execution_mark;
 mod feature_gate;
 mod feature_level;
 mod proposals;
+mod schedules;
 mod sessions;
 pub(crate) mod table;
 mod trace_contexts;

@@ -1,4 +1,5 @@
-//! The check for an *event store*: a cluster whose members all keep every operation, and have no executor. Erasure and expiry need one.
+//! The check for an *event store*: a cluster whose members all keep every operation, and have no executor. Erasure, expiry and the
+//! setting of schedules need one.
 
 use raftlog_raft::ids::NodeNumber;
 
@@ -59,8 +60,8 @@ impl EventStoreObstacle {
                  spec.replicator.retention.all on Kubernetes"
             ),
             Self::HasExecutor(node) => format!(
-                "the replicator of node {node} has an executor, which may keep data that no {feature} reaches: start every replicator with \
-                 --executor none, and use consumers instead"
+                "the replicator of node {node} has an executor, which may keep data outside the log and so rules out {feature}: start \
+                 every replicator with --executor none, and use consumers instead"
             ),
             Self::NotReported(node) => format!(
                 "the replicator of node {node} is not ready for {feature}: try again, or see 'raftctl explain'"

@@ -10,8 +10,12 @@ use raftlog_application::entry::{
 };
 use raftlog_application::proposal::CONDITIONS_MAX;
 use raftlog_core::{AppendCondition, Proposal};
+use raftlog_process::clock;
 use raftlog_proto::{APPEND_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SUBMISSIONS_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::schedule::{
+    CheckedScheduleOperation, InvalidSchedule, SCHEDULE_PREFIX, ScheduleTime, ScheduleUse,
+};
 use tonic::Status;
 
 use super::{execution, key};
@@ -23,7 +27,8 @@ const PART_BYTES: usize = 96;
 const MAP_BYTES: usize = 544;
 /// The parts of a request count as at most half of the limit on requests in progress, so that a busy node still admits the largest.
 const PARTS_BYTES_MAX: usize = 32 << 20;
-/// Subjects with this beginning are for operations that the cluster appends itself. Clients may read them, and name them in conditions.
+/// Subjects with this beginning are for schedules, and for operations that the cluster appends itself. Clients may read them, and name
+/// them in conditions.
 const RESERVED_SUBJECT_PREFIX: char = '$';
 
 /// Checks a request as a whole, and returns the bytes that it counts towards the limit on requests in progress.
@@ -75,6 +80,10 @@ pub(crate) struct SubmissionValidator<'a> {
     scope: Option<String>,
     /// The operations of the current submission.
     parts: Vec<(EncodedSubjectAndHeaders, Bytes)>,
+    /// The use that they make of schedules.
+    schedule_use: ScheduleUse,
+    /// The time in the last valid operation of a schedule; `None` if that was a cancellation.
+    pub(super) last_schedule_time: Option<ScheduleTime>,
 }
 
 impl<'a> SubmissionValidator<'a> {
@@ -114,6 +123,7 @@ impl<'a> SubmissionValidator<'a> {
             session,
             key,
             untraced_content: untraced.as_ref().map(key::content),
+            schedule_use: self.schedule_use,
             ..Proposal::default()
         })
     }
@@ -144,6 +154,7 @@ impl<'a> SubmissionValidator<'a> {
             )));
         }
         self.parts.clear();
+        self.schedule_use = ScheduleUse::None;
         for (operation, number) in operations.into_iter().zip(1..) {
             let fault = |why: &dyn std::fmt::Display| {
                 invalid(format!("operation {number} of the submission is invalid: {why}"))
@@ -152,6 +163,10 @@ impl<'a> SubmissionValidator<'a> {
                 return Err(fault(&InvalidSubmissionOperations::Empty));
             }
             if operation.subject.starts_with(RESERVED_SUBJECT_PREFIX) {
+                if operation.subject.starts_with(SCHEDULE_PREFIX) {
+                    self.add_schedule(&operation).map_err(|why| fault(&why))?;
+                    continue;
+                }
                 return Err(fault(&format_args!(
                     "subjects that begin with '{RESERVED_SUBJECT_PREFIX}' are reserved"
                 )));
@@ -169,6 +184,15 @@ impl<'a> SubmissionValidator<'a> {
             self.parts.push((envelope, data));
         }
         SubmissionOperations::new(&self.parts).map_err(|why| invalid(why.to_string()))
+    }
+
+    fn add_schedule(&mut self, operation: &v1::NewOperation) -> Result<(), InvalidSchedule> {
+        let checked = CheckedScheduleOperation::new(operation, clock::wall())?;
+        let own_use = checked.time.map_or(ScheduleUse::Cancels, |_| ScheduleUse::Sets);
+        self.schedule_use = self.schedule_use.max(own_use);
+        self.last_schedule_time = checked.time;
+        self.parts.push((checked.envelope, checked.data));
+        Ok(())
     }
 }
 

@@ -1,10 +1,11 @@
 //! `Append`: independent submissions, each with an outcome of its own. The call itself only fails for a reason that concerns all of them.
 //!
-//! `checks` validates them, with `key` for idempotency keys. `execution` waits for results.
+//! `checks` validates them, with `key` for idempotency keys. `execution` waits for results. `schedules` adds the steps for schedules.
 
 pub(crate) mod checks;
 mod execution;
 mod key;
+pub(crate) mod schedules;
 
 use raftlog_access::PrefixAccessLimits;
 use raftlog_application::attributes::{HEADERS_MAX, LEGACY_HEADERS_MAX};
@@ -22,6 +23,7 @@ use crate::grpc::forward::ForwardedAuthRequirement;
 use crate::grpc::limits::MemoryReservation;
 use crate::handle::ProposalResults;
 use checks::SubmissionValidator;
+use schedules::{ScheduleSubmissionTracker, has_schedule};
 
 impl AppendRpcRequest for v1::AppendRequest {
     type Response = v1::AppendResponse;
@@ -54,7 +56,9 @@ impl AppendRpcRequest for v1::AppendRequest {
             let mut counts = submission.operations.iter().map(|it| it.headers.len());
             counts.any(|count| count > LEGACY_HEADERS_MAX && count <= HEADERS_MAX)
         };
-        if self.submissions.iter().all(has_many_headers) {
+        if self.submissions.iter().all(has_schedule) {
+            Some(FeatureLevel::EXPIRY)
+        } else if self.submissions.iter().all(has_many_headers) {
             Some(FeatureLevel::MORE_HEADERS)
         } else {
             Some(FeatureLevel::ATTRIBUTES)
@@ -84,11 +88,20 @@ impl AppendRpcRequest for v1::AppendRequest {
         let origin = permit.origin;
         let counts: Option<Vec<usize>> = (self.wait_for() == v1::WaitFor::Executed)
             .then(|| self.submissions.iter().map(|it| it.operations.len()).collect());
+        let mut tracker = if self.submissions.iter().any(has_schedule) {
+            Some(Box::pin(ScheduleSubmissionTracker::begin(&service.core)).await)
+        } else {
+            None
+        };
         let mut sender = SubmissionValidator::new(&self, origin.identity.as_ref());
         let mut outcomes = vec![v1::SubmissionOutcome::default(); self.submissions.len()];
         let mut proposals = RequestProposals::with_capacity(outcomes.len());
         for (submission, outcome) in self.submissions.into_iter().zip(&mut outcomes) {
-            match sender.checked(submission) {
+            let checked = match &mut tracker {
+                Some(tracker) => tracker.checked(submission, &mut sender),
+                None => sender.checked(submission),
+            };
+            match checked {
                 Ok(proposal) => {
                     service.prefix_warnings.check(&proposal.conditions);
                     proposals.push(proposal);
@@ -115,6 +128,9 @@ impl AppendRpcRequest for v1::AppendRequest {
                 }
                 Err(rejected) => fail(outcome, &permit.rejected(rejected)),
             }
+        }
+        if let Some(tracker) = &tracker {
+            Box::pin(tracker.finish(&mut outcomes, service, origin.execution_deadline())).await;
         }
         if let Some(counts) = counts {
             Box::pin(service.add_results(&mut outcomes, &counts, origin.execution_deadline())).await;

@@ -1,0 +1,72 @@
+//! The leader's checks of a firing.
+
+use super::append::submission;
+use super::feature_gate::started;
+use super::*;
+use crate::schedule::ScheduleFiring;
+use crate::schedule::ScheduleFiringOutcome::{self, Appended, Blocked, Early, Outdated, Superseded};
+
+const SCHEDULE: &str = "$schedule/a#b";
+
+impl RaftTestCluster {
+    fn fire(&mut self, n: u64, due_in: Duration, read_through: u64) -> ScheduleFiringOutcome {
+        let now = self.now;
+        let proposal = submission(0, &[SCHEDULE, "a"], &[]);
+        let firing = ScheduleFiring {
+            due_time: self.raft(n).next_time(now) + due_in,
+            submitter: proposal.submitter,
+            operations: proposal.operations.unwrap(),
+        };
+        let outcome = self
+            .raft(n)
+            .append_firing(now, &firing, OperationIndex(read_through));
+        self.flush(n);
+        self.deliver();
+        outcome
+    }
+}
+
+#[test]
+fn a_schedule_fires_once_and_never_early() {
+    let (mut cluster, leader) = started();
+    cluster.append(leader, vec![submission(1, &[SCHEDULE, "a"], &[])]);
+    assert_eq!(cluster.fire(leader % 3 + 1, Duration::ZERO, 1), Blocked);
+    assert_eq!(cluster.fire(leader, Duration::from_micros(1), 1), Early);
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Appended);
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Superseded);
+
+    cluster.append(leader, vec![submission(2, &["a", SCHEDULE], &[("a", 2)])]);
+    let too_late = ProposalRejection::ConditionFailed {
+        subject: "a".to_owned(),
+        index: OperationIndex(4),
+    };
+    assert_eq!(cluster.outcome(2), Some(Err(too_late)));
+    let records = cluster.members[&leader].log().state().expiry_records();
+    assert!(records.committed_after(OperationIndex(0)).is_none());
+}
+
+#[test]
+fn an_uncommitted_erasure_or_cancellation_prevents_the_firing() {
+    for (subject, expected) in [
+        ("$erase", Outdated),
+        (SCHEDULE, Superseded),
+        ("$schedule/a#c", Appended),
+    ] {
+        let (mut cluster, leader) = started();
+        cluster.append(leader, vec![submission(1, &[SCHEDULE], &[])]);
+        cluster.isolated.insert(leader);
+        cluster.append(leader, vec![submission(2, &[subject], &[])]);
+        assert_eq!(cluster.fire(leader, Duration::ZERO, 1), expected, "{subject}");
+    }
+}
+
+#[test]
+fn a_read_below_the_floor_of_the_subject_table_has_to_be_repeated() {
+    let (mut cluster, leader) = started();
+    cluster.raft(leader).set_subjects_max(2);
+    for (subject, id) in [SCHEDULE, "b", "c", "d", "e"].into_iter().zip(1..) {
+        cluster.append(leader, vec![submission(id, &[subject], &[(subject, id - 1)])]);
+    }
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Outdated);
+    assert_eq!(cluster.fire(leader, Duration::ZERO, 5), Appended);
+}

@@ -1,0 +1,303 @@
+//! The further steps of a request that sets or cancels schedules: the check for an event store before it is proposed, and the fields
+//! `due_time_micros` and `cancelled` after the commit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_core::{EventStoreObstacle, NodeCoreStatus, NodeInput, Proposal};
+use raftlog_proto::{error, reason, v1};
+use raftlog_replicate_log::history_requests::{SCHEDULE_OUTCOMES_MAX, ScheduleOutcomesRequest};
+use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, SCHEDULES_SUPPORTED, ScheduleTime, ScheduleUse};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Code, Status};
+
+use super::checks::SubmissionValidator;
+use super::fail;
+use crate::grpc::operations::OperationsService;
+use crate::grpc::rejection::{self, SCHEDULE_FEATURE};
+use crate::handle::NodeCoreHandle;
+use crate::replicator::member_history::HistoryRequestRouter;
+
+/// A request waits this long for a replicator that is about to report its settings, as in a new cluster.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// A request waits this long for outcomes from the replicator. A limit is needed because its other submissions wait too.
+const OUTCOMES_WAIT_MAX: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// This many requests ask the replicator at a time.
+const REPLICATOR_CALLS_MAX: usize = 16;
+
+pub(super) fn has_schedule(submission: &v1::AppendSubmission) -> bool {
+    let mut operations = submission.operations.iter();
+    operations.any(|operation| operation.subject.starts_with(SCHEDULE_PREFIX))
+}
+
+/// The part that schedules have in a submission.
+#[derive(Clone, Copy)]
+enum SubmissionScheduleKind {
+    NoSchedule,
+    SingleSetting(ScheduleTime),
+    SingleCancellation,
+    /// It has a schedule, and is rejected or has several operations.
+    Other,
+}
+
+/// Follows the submissions of one request from their checks to their outcomes.
+pub(super) struct ScheduleSubmissionTracker {
+    /// The response to settings, unless the cluster is an event store.
+    setting_rejection: Option<Status>,
+    /// In the order of the submissions.
+    kinds: Vec<SubmissionScheduleKind>,
+}
+
+impl ScheduleSubmissionTracker {
+    /// It is boxed, so that the futures of requests without schedules stay small.
+    pub(super) async fn begin(core: &NodeCoreHandle) -> Box<Self> {
+        Box::new(Self {
+            setting_rejection: setting_rejection(core).await,
+            kinds: Vec::new(),
+        })
+    }
+
+    /// Like [`SubmissionValidator::checked`], for the next submission of the request.
+    pub(super) fn checked(
+        &mut self,
+        submission: v1::AppendSubmission,
+        validator: &mut SubmissionValidator<'_>,
+    ) -> Result<Proposal, Status> {
+        if !has_schedule(&submission) {
+            self.kinds.push(SubmissionScheduleKind::NoSchedule);
+            return validator.checked(submission);
+        }
+        let is_single = submission.operations.len() == 1;
+        let checked = validator.checked(submission);
+        self.kinds.push(match validator.last_schedule_time {
+            _ if !is_single || checked.is_err() => SubmissionScheduleKind::Other,
+            Some(time) => SubmissionScheduleKind::SingleSetting(time),
+            None => SubmissionScheduleKind::SingleCancellation,
+        });
+        let proposal = checked?;
+        match &self.setting_rejection {
+            Some(rejection) if proposal.schedule_use == ScheduleUse::Sets => Err(rejection.clone()),
+            _ => Ok(proposal),
+        }
+    }
+
+    /// Completes the outcomes of all submissions.
+    pub(super) async fn finish(
+        &self,
+        outcomes: &mut [v1::SubmissionOutcome],
+        service: &OperationsService,
+        deadline: Option<Instant>,
+    ) {
+        let mut incomplete = self.complete_from_request(outcomes);
+        if incomplete.is_empty() {
+            return;
+        }
+        let limit = Instant::now() + OUTCOMES_WAIT_MAX;
+        let deadline = deadline.map_or(limit, |deadline| deadline.min(limit));
+        // The replicator then learns of the commit without delay.
+        service.core.input(NodeInput::ExecutionAwaited).await;
+        for chunk in incomplete.chunks_mut(SCHEDULE_OUTCOMES_MAX) {
+            let indexes = chunk.iter().map(|outcome| outcome.first_index).collect();
+            let reading = service
+                .schedule_outcomes
+                .read(ScheduleOutcomesRequest { indexes });
+            let found = timeout_at(deadline, reading).await.unwrap_or_default();
+            for (position, outcome) in chunk.iter_mut().enumerate() {
+                complete_from_replicator(outcome, found.get(position).copied());
+            }
+        }
+    }
+
+    /// Returns the outcomes that only the replicator can complete.
+    fn complete_from_request<'a>(
+        &self,
+        outcomes: &'a mut [v1::SubmissionOutcome],
+    ) -> Vec<&'a mut v1::SubmissionOutcome> {
+        let mut incomplete = Vec::new();
+        for (outcome, kind) in outcomes.iter_mut().zip(&self.kinds) {
+            match (*kind, outcome.error_reason.as_str()) {
+                // A duplicate in a session may have no time.
+                (SubmissionScheduleKind::SingleSetting(time), "") if outcome.time_micros > 0 => {
+                    outcome.due_time_micros = time.due_micros(outcome.time_micros);
+                }
+                (
+                    SubmissionScheduleKind::SingleSetting(_) | SubmissionScheduleKind::SingleCancellation,
+                    "",
+                ) => incomplete.push(outcome),
+                (
+                    SubmissionScheduleKind::SingleSetting(_)
+                    | SubmissionScheduleKind::SingleCancellation
+                    | SubmissionScheduleKind::Other,
+                    reason::INVALID_OPERATION,
+                ) => {
+                    outcome
+                        .error_metadata
+                        .insert(SCHEDULES_SUPPORTED.to_owned(), "supported".to_owned());
+                }
+                _ => {}
+            }
+        }
+        incomplete
+    }
+}
+
+/// Without the replicator's response, the client has to repeat the submission, because `cancelled` must not be a guess.
+fn complete_from_replicator(
+    outcome: &mut v1::SubmissionOutcome,
+    found: Option<v1::ScheduleOperationOutcome>,
+) {
+    if let Some(found) = found {
+        outcome.due_time_micros = found.due_time_micros;
+        outcome.cancelled = found.cancelled;
+        return;
+    }
+    let index = std::mem::take(outcome).first_index;
+    let message = format!(
+        "operation {index} is committed, but the leader's replicator has not reported its effect on the schedule in time: retry with the \
+         same idempotency key, or the same session and sequence"
+    );
+    fail(
+        outcome,
+        &error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message),
+    );
+}
+
+/// The rejection of settings in a cluster that is no event store. In an event store, the core checks the gate.
+async fn setting_rejection(core: &NodeCoreHandle) -> Option<Status> {
+    core.published().event_store_obstacle?;
+    let mut published = core.watch();
+    let reported = async { published.wait_for(|status| !expects_report(status)).await.is_ok() };
+    // The status decides, however the wait ends.
+    let _ = timeout(REPORT_WAIT_MAX, reported).await;
+    let status = core.status().await;
+    let obstacle = status.event_store_obstacle?;
+    if let Some(blocker) = &status.feature_gate_blocker
+        && status.feature_level_blocker.is_some()
+        && !status.is_bootstrapping
+    {
+        return Some(rejection::gate_closed(
+            SCHEDULE_FEATURE,
+            blocker,
+            status.feature_level_blocker,
+        ));
+    }
+    let (code, why) = match obstacle {
+        EventStoreObstacle::DropsOperations(_) | EventStoreObstacle::HasExecutor(_) => {
+            (Code::FailedPrecondition, reason::NOT_APPLICABLE)
+        }
+        EventStoreObstacle::NotReported(_) => (Code::Unavailable, reason::NOT_APPENDED),
+    };
+    Some(error::status(code, why, obstacle.message(SCHEDULE_FEATURE)))
+}
+
+fn expects_report(status: &NodeCoreStatus) -> bool {
+    matches!(
+        status.event_store_obstacle,
+        Some(EventStoreObstacle::NotReported(_))
+    ) && (status.replicator.connected || status.is_bootstrapping)
+}
+
+/// Asks this node's replicator for the outcomes of committed settings and cancellations.
+pub(crate) struct ScheduleOutcomeReader {
+    history: Arc<HistoryRequestRouter>,
+    calls: Semaphore,
+}
+
+impl ScheduleOutcomeReader {
+    pub(crate) fn new(history: Arc<HistoryRequestRouter>) -> Self {
+        Self {
+            history,
+            calls: Semaphore::new(REPLICATOR_CALLS_MAX),
+        }
+    }
+
+    /// The caller limits the time.
+    async fn read(&self, request: ScheduleOutcomesRequest) -> Vec<v1::ScheduleOperationOutcome> {
+        let _slot = self.calls.acquire().await;
+        loop {
+            if let Ok(outcomes) = self.history.call_own_replicator(&request).await {
+                return outcomes;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use raftlog_replicate_log::schedule::ScheduleSubject;
+
+    use super::*;
+
+    /// Checks submissions, and commits the valid ones at that time. Returns their outcomes, and the indexes that need the replicator.
+    fn submit_all(
+        setting_rejection: Option<Status>,
+        time_micros: u64,
+    ) -> (Vec<v1::SubmissionOutcome>, Vec<u64>) {
+        let schedule = ScheduleSubject::new("a", "b").unwrap();
+        let setting = |delay| schedule.setting(ScheduleTime::AfterMicros(delay), b"data", BTreeMap::new());
+        let submissions = [
+            vec![setting(5)],
+            vec![schedule.cancellation()],
+            vec![setting(5), schedule.cancellation()],
+            vec![setting(u64::MAX)],
+            vec![v1::NewOperation::default()],
+        ];
+        let mut tracker = ScheduleSubmissionTracker {
+            setting_rejection,
+            kinds: Vec::new(),
+        };
+        let mut validator = SubmissionValidator::default();
+        let mut outcomes = Vec::new();
+        for (operations, first_index) in submissions.into_iter().zip(1..) {
+            let mut outcome = v1::SubmissionOutcome {
+                first_index,
+                time_micros,
+                ..Default::default()
+            };
+            let submission = v1::AppendSubmission {
+                operations,
+                ..Default::default()
+            };
+            if let Err(status) = tracker.checked(submission, &mut validator) {
+                fail(&mut outcome, &status);
+            }
+            outcomes.push(outcome);
+        }
+        let incomplete = tracker.complete_from_request(&mut outcomes);
+        let indexes = incomplete.iter().map(|outcome| outcome.first_index).collect();
+        (outcomes, indexes)
+    }
+
+    #[test]
+    fn only_single_cancellations_and_settings_without_a_time_need_the_replicator() {
+        let (mut outcomes, incomplete) = submit_all(None, 100);
+        assert_eq!(outcomes[0].due_time_micros, 105);
+        assert!(outcomes[3].error_metadata.contains_key(SCHEDULES_SUPPORTED));
+        assert!(outcomes[4].error_metadata.is_empty());
+        assert_eq!(incomplete, [2]);
+        assert_eq!(submit_all(None, 0).1, [1, 2]);
+
+        complete_from_replicator(&mut outcomes[1], None);
+        assert_eq!(
+            reason::retry(&outcomes[1].error_reason),
+            reason::Retry::SameSession
+        );
+    }
+
+    #[test]
+    fn only_settings_need_an_event_store() {
+        let rejection = error::status(Code::FailedPrecondition, reason::NOT_APPLICABLE, "no event store");
+        let (outcomes, _) = submit_all(Some(rejection), 100);
+        let reasons: Vec<&str> = outcomes
+            .iter()
+            .take(3)
+            .map(|outcome| outcome.error_reason.as_str())
+            .collect();
+        assert_eq!(reasons, [reason::NOT_APPLICABLE, "", reason::NOT_APPLICABLE]);
+    }
+}
