@@ -22,16 +22,24 @@ func (c *Client) Append(ctx context.Context, operation NewOperation, opts ...App
 // AppendAll is like [Client.Append] for 1 to 1,024 operations with at most 1 MiB in all. They are appended as a whole, with consecutive
 // indexes, or not at all.
 func (c *Client) AppendAll(ctx context.Context, operations []NewOperation, opts ...AppendOption) (Receipt, error) {
-	call := &appendCall{deadline: c.deadline(ctx)}
-	if problem := call.fill(operations, opts); problem != nil {
-		return Receipt{}, invalid("append", ReasonInvalidOperation, problem)
-	}
-	c.storeTraceContext(ctx, call)
-	outcome, err := c.appends.run(ctx, call)
+	outcome, err := c.submit(ctx, operations, opts)
 	if err != nil {
 		return Receipt{}, err
 	}
 	return Receipt{FirstIndex: outcome.GetFirstIndex(), Time: timeOf(outcome.GetTimeMicros()), Results: resultsOf(outcome)}, nil
+}
+
+func (c *Client) submit(ctx context.Context, operations []NewOperation, opts []AppendOption) (*raftlogv1.SubmissionOutcome, error) {
+	call := &appendCall{deadline: c.deadline(ctx)}
+	if problem := call.fill(operations, opts); problem != nil {
+		return nil, invalid("append", ReasonInvalidOperation, problem)
+	}
+	c.storeTraceContext(ctx, call)
+	outcome, err := c.appends.run(ctx, call)
+	if err != nil {
+		return nil, err
+	}
+	return outcome, nil
 }
 
 // An appendCall is a submission in progress.
@@ -95,7 +103,7 @@ func (a *appends) run(ctx context.Context, call *appendCall) (*raftlogv1.Submiss
 				err = tries.retry(ctx, c, f)
 			}
 		default:
-			err = tries.retry(ctx, c, f)
+			err = tries.retry(ctx, c, call.explainMissingSchedules(f))
 		}
 		if ended := c.ended(ctx); err == nil && ended != nil {
 			err = tries.error(ended)

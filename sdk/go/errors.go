@@ -68,6 +68,7 @@ const (
 	ReasonUnauthenticated      Reason = "UNAUTHENTICATED"
 	ReasonForbidden            Reason = "FORBIDDEN"
 	ReasonFeatureUnavailable   Reason = "FEATURE_UNAVAILABLE"
+	ReasonNotApplicable        Reason = "NOT_APPLICABLE"
 	ReasonConditionFailed      Reason = "CONDITION_FAILED"
 	ReasonConditionTooOld      Reason = "CONDITION_TOO_OLD"
 	ReasonIdempotencyKeyReused Reason = "IDEMPOTENCY_KEY_REUSED"

@@ -57,7 +57,7 @@ func classify(code codes.Code, reason Reason) class {
 		return temporary
 	case ReasonDiskFull, ReasonSessionExpired, ReasonSequenceReused, ReasonFeatureUnavailable, ReasonConditionFailed,
 		ReasonConditionTooOld, ReasonIdempotencyKeyReused, ReasonUnauthenticated, ReasonForbidden, ReasonInvalidOperation,
-		ReasonInvalidQuery, ReasonResultTooLong:
+		ReasonInvalidQuery, ReasonResultTooLong, ReasonNotApplicable:
 		return refused
 	case ReasonNoSuchConsumer, ReasonConsumerDiffers, ReasonTooManyConsumers:
 		return decided

@@ -46,10 +46,6 @@ type SubjectPage struct {
 // call. Instead of leaving out subjects whose operations were dropped, it fails with a [*HistoryDroppedError]. It needs a cluster of
 // version 0.3.0.
 func (c *Client) Subjects(ctx context.Context, query SubjectQuery) (SubjectPage, error) {
-	const action = "list subjects"
-	if slices.ContainsFunc([]string{query.Prefix, query.After}, func(s string) bool { return s != "" && !isText(s, subjectBytesMax) }) {
-		return SubjectPage{}, invalid(action, ReasonInvalidRequest, fmt.Errorf("a prefix or subject has at most %d bytes of UTF-8", subjectBytesMax))
-	}
 	request := &raftlogv1.ListSubjectsRequest{
 		Prefix:         query.Prefix,
 		After:          query.After,
@@ -57,6 +53,17 @@ func (c *Client) Subjects(ctx context.Context, query SubjectQuery) (SubjectPage,
 		FromIndex:      query.From,
 		ToIndex:        query.To,
 		WithOperations: query.WithOperations,
+	}
+	response, err := c.listSubjects(ctx, "list subjects", request)
+	if err != nil {
+		return SubjectPage{}, err
+	}
+	return pageOf(query, response), nil
+}
+
+func (c *Client) listSubjects(ctx context.Context, action string, request *raftlogv1.ListSubjectsRequest) (*raftlogv1.ListSubjectsResponse, error) {
+	if slices.ContainsFunc([]string{request.Prefix, request.After}, func(s string) bool { return s != "" && !isText(s, subjectBytesMax) }) {
+		return nil, invalid(action, ReasonInvalidRequest, fmt.Errorf("a prefix or subject has at most %d bytes of UTF-8", subjectBytesMax))
 	}
 	// A reader knows how to find a member that keeps enough.
 	r := reader{client: c, tries: attempts{action: action, addresses: len(c.readers.addresses)}, candidates: c.readers.addresses}
@@ -79,9 +86,9 @@ func (c *Client) Subjects(ctx context.Context, query SubjectQuery) (SubjectPage,
 		}
 		return l.failure(ctx, err)
 	}); err != nil {
-		return SubjectPage{}, err
+		return nil, err
 	}
-	return pageOf(query, response), nil
+	return response, nil
 }
 
 func pageOf(query SubjectQuery, response *raftlogv1.ListSubjectsResponse) SubjectPage {

@@ -16,6 +16,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import wait as wait_for_futures
+from datetime import datetime, timedelta, timezone
 from typing import Any, cast
 
 import raftlog
@@ -25,6 +26,8 @@ Json = dict[str, Any]
 # How long the handler of an operation with the data "block" takes.
 BLOCK_TIME = 0.3
 WARNINGS_MAX = 1000
+EPOCH = datetime.fromtimestamp(0, timezone.utc)
+MILLISECOND = timedelta(milliseconds=1)
 
 
 class OnThreads:
@@ -64,11 +67,57 @@ def view(operation: raftlog.Operation) -> Json:
     return {"index": operation.index, "subject": operation.subject, "data": text(operation.data)}
 
 
+def plain(given: Json) -> raftlog.NewOperation:
+    return raftlog.NewOperation(given.get("data", ""), given.get("subject", ""), given.get("headers"))
+
+
+def schedule_arguments(given: Json) -> Json:
+    schedule = given["schedule"]
+    arguments = {"operation": plain(given), "name": schedule["name"]}
+    if "at_ms" in schedule:
+        return {**arguments, "at": EPOCH + schedule["at_ms"] * MILLISECOND}
+    return {**arguments, "after": schedule["after_ms"] * MILLISECOND}
+
+
+def to_append(given: Json) -> raftlog.NewOperation:
+    if "schedule" not in given:
+        return plain(given)
+    if given["schedule"].get("cancel"):
+        return raftlog.schedule_cancellation(given["subject"], given["schedule"]["name"])
+    return raftlog.scheduled(**schedule_arguments(given))
+
+
+def view_schedule(it: raftlog.PendingSchedule) -> Json:
+    due = (it.due_time - EPOCH) // MILLISECOND
+    return {"subject": it.subject, "name": it.name, "due_time_ms": due, "index": it.index}
+
+
+async def set_schedule(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    return view_schedule(await client.set_schedule(**schedule_arguments(call["operations"][0]), timeout=timeout))
+
+
+async def schedule_next(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    arguments = schedule_arguments(call["operations"][0])
+    return {"set": await client.schedule_next(**arguments, fired_index=call["from"], timeout=timeout)}
+
+
+async def cancel_schedule(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    return {"cancelled": await client.cancel_schedule(call["subject"], call["name"], timeout=timeout)}
+
+
+async def schedules(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    arguments: Json = {"subject": call.get("subject"), "prefix": call.get("prefixes", [""])[0], "limit": call["count"]}
+    listed: list[Json] = []
+    while True:
+        page = await client.schedules(**arguments, timeout=timeout)
+        listed.extend(map(view_schedule, page.schedules))
+        if page.next is None:
+            return {"schedules": listed}
+        arguments.update(after=page.next, to_index=page.searched_through)
+
+
 async def append(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
-    operations = [
-        raftlog.NewOperation(given.get("data", ""), given.get("subject", ""), given.get("headers"))
-        for given in call.get("operations", [])
-    ]
+    operations = list(map(to_append, call.get("operations", [])))
     conditions = {given.get("subject", ""): given.get("unchanged_since", 0) for given in call.get("conditions", [])}
     wait = call.get("wait", False)
     appended = await client.append_all(
@@ -229,6 +278,7 @@ class Workers:
 
 WORKERS = Workers()
 CALLS = {make.__name__: make for make in (append, read, watch, batches, pause, resume, redeliver, explain, query)}
+CALLS |= {make.__name__: make for make in (set_schedule, schedule_next, cancel_schedule, schedules)}
 
 
 def failure(error: raftlog.Error) -> Json:

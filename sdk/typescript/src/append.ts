@@ -7,6 +7,7 @@ import { AppendError, RaftlogError } from "./errors.js";
 import { Failure } from "./failure.js";
 import { appendMistake } from "./mistakes.js";
 import { type NewOperation, toBytes, toWire } from "./operation.js";
+import { explainMissingSchedules, isScheduleOperation } from "./schedule-operations.js";
 import type { Traces } from "./traces.js";
 
 export interface Appended {
@@ -18,9 +19,11 @@ export interface Appended {
 }
 
 /** The answer to an append in the HTTP API. */
-interface WireAppended {
+export interface WireAppended {
   first_index: number;
   time: string;
+  due_time?: string;
+  cancelled?: boolean;
   executed?: boolean;
   cause?: string;
   detail?: string;
@@ -35,13 +38,18 @@ function randomKey(): string {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
+export function toAppended(response: WireAppended): Appended {
+  const results = (response.results ?? []).map((it) => it && toBytes(it.result, it.result_base64));
+  return { firstIndex: response.first_index, time: response.time, results };
+}
+
 export async function append(
   cluster: Cluster,
   traces: Traces,
   operations: readonly NewOperation[],
   options: AppendOptions,
   surplus: unknown[],
-): Promise<Appended> {
+): Promise<WireAppended> {
   const { idempotencyKey: key = randomKey(), unchangedSince = {}, wait = false } = options;
   const invalid = (problem: string) => new AppendError(new RaftlogError(`cannot append: ${problem}`, "INVALID_REQUEST"), "no", key);
   if (!/^[ -~]{1,256}$/.test(key)) throw invalid("the idempotency key is not 1 to 256 characters of printable ASCII");
@@ -58,6 +66,7 @@ export async function append(
     headers: { "content-type": "application/json", "idempotency-key": JSON.stringify(key) },
     body: JSON.stringify({ operations: operations.map(toWire), conditions }),
   };
+  const hasSchedule = operations.some(isScheduleOperation);
   let { timeout = cluster.timeout } = options;
   // Nothing is awaited before this, because the caller may then change its operations.
   const traced = traces.attach(operations)?.map(toWire);
@@ -75,12 +84,11 @@ export async function append(
     throw Object.assign(new Failure(answer.detail ?? "", "NOT_EXECUTED"), { isFinal: answer.cause !== "timeout" });
   };
   try {
-    const answer = await cluster.call(request, { timeout, signal: options.signal }, check, attempts);
-    const results = (answer.results ?? []).map((it) => it && toBytes(it.result, it.result_base64));
-    return { firstIndex: answer.first_index, time: answer.time, results };
+    return await cluster.call(request, { timeout, signal: options.signal }, check, attempts);
   } catch (error) {
     if (!(error instanceof RaftlogError)) throw error;
     if (committed) throw new AppendError(new RaftlogError(error.message, "NOT_EXECUTED", { ...committed }, { cause: error.cause }), "yes", key);
-    throw new AppendError(error, attempts.isUncertain && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
+    const cause = hasSchedule ? explainMissingSchedules(error) : error;
+    throw new AppendError(cause, attempts.isUncertain && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
   }
 }

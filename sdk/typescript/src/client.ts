@@ -1,9 +1,12 @@
-import { append, type Appended } from "./append.js";
+import { append, type Appended, toAppended } from "./append.js";
 import type { AppendOptions } from "./append-options.js";
 import { type CallOptions, type ClientOptions, Cluster } from "./cluster.js";
+import { AppendError } from "./errors.js";
 import type { NewOperation } from "./operation.js";
 import { follow, followBatches, read, subjects } from "./read.js";
 import type { Batch, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
+import { scheduleCancellation, scheduled, scheduleSubject, type ScheduleTime } from "./schedule-operations.js";
+import { type PendingSchedule, type SchedulePage, type ScheduleQuery, schedules } from "./schedules.js";
 import { type ConsumerOfSubject, consumersOfSubject, type ConsumerStatus, redeliver, steer } from "./steering.js";
 import { Traces } from "./traces.js";
 import { type ConsumeOptions, type ConsumerSettings, type Handler, Worker } from "./worker.js";
@@ -25,7 +28,7 @@ export class Client {
   /** Appends an operation, or several as a whole. Retries append nothing twice, and an `AppendError` says whether anything was appended. */
   append(operations: NewOperation | readonly NewOperation[], options?: AppendOptions): Promise<Appended>;
   append(operations: NewOperation | readonly NewOperation[], options: AppendOptions = {}, ...surplus: unknown[]): Promise<Appended> {
-    return append(this.#cluster, this.#traces, [operations].flat(), options, surplus);
+    return append(this.#cluster, this.#traces, [operations].flat(), options, surplus).then(toAppended);
   }
 
   /** Returns the selected operations, including all that were acknowledged before the call. The time limit counts for each page. */
@@ -49,6 +52,44 @@ export class Client {
   /** Returns a page of the subjects in byte order, each with the index and the time of its latest operation. */
   subjects(query: SubjectQuery = {}, options: CallOptions = {}): Promise<SubjectPage> {
     return subjects(this.#cluster, query, options);
+  }
+
+  /**
+   * Has the cluster append an operation later, exactly once and never early. It replaces a pending schedule with the same subject and name.
+   * A name has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`. The cluster has to be an event store at feature level 6.
+   *
+   * Options and errors are those of `append`. Conditions apply now, and not when the schedule fires.
+   */
+  async setSchedule(operation: NewOperation, name: string, time: ScheduleTime, options: AppendOptions = {}): Promise<PendingSchedule> {
+    const { subject = "" } = operation;
+    const response = await append(this.#cluster, this.#traces, [scheduled(operation, name, time)], options, []);
+    return { subject, name, dueTime: response.due_time ?? "", index: response.first_index };
+  }
+
+  /**
+   * Sets the next occurrence of a recurring job, whose handler has got the operation at `firedIndex`. Returns false and changes nothing if
+   * the schedule was set or cancelled since then. So a repeated delivery is harmless, and a cancellation holds.
+   */
+  async scheduleNext(operation: NewOperation, name: string, firedIndex: number, time: ScheduleTime, options: CallOptions = {}): Promise<boolean> {
+    const unchangedSince = { [scheduleSubject(operation.subject, name)]: firedIndex };
+    try {
+      await this.setSchedule(operation, name, time, { ...options, unchangedSince });
+      return true;
+    } catch (error) {
+      if (error instanceof AppendError && error.reason === "CONDITION_FAILED") return false;
+      throw error;
+    }
+  }
+
+  /** Returns whether the schedule was pending. If so, it never fires. Options and errors are those of `append`. */
+  async cancelSchedule(subject: string, name: string, options: AppendOptions = {}): Promise<boolean> {
+    const response = await append(this.#cluster, this.#traces, [scheduleCancellation(subject, name)], options, []);
+    return response.cancelled ?? false;
+  }
+
+  /** Returns a page of the pending schedules of a subject or a prefix. It may be short or empty although more follow. */
+  schedules(query: ScheduleQuery = {}, options: CallOptions = {}): Promise<SchedulePage> {
+    return schedules(this.#cluster, query, options);
   }
 
   /**

@@ -6,5 +6,8 @@ export { AppendError, ExpiredError, ParkError, PostponeError, RaftlogError, Retr
 export type { OpenTelemetry } from "./opentelemetry.js";
 export type { NewOperation, Operation } from "./operation.js";
 export type { Batch, Filter, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
+export { scheduleCancellation, scheduled } from "./schedule-operations.js";
+export type { ScheduleTime } from "./schedule-operations.js";
+export type { PendingSchedule, SchedulePage, ScheduleQuery } from "./schedules.js";
 export type { ConsumerOfSubject, ConsumerStatus, SubjectProgress, SubjectState } from "./steering.js";
 export type { ConsumeOptions, ConsumerSettings, Delivery, Handler } from "./worker.js";

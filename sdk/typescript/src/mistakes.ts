@@ -3,6 +3,7 @@
 
 import type { AppendOptions } from "./append-options.js";
 import type { NewOperation } from "./operation.js";
+import { isScheduleOperation } from "./schedule-operations.js";
 
 /** A name may have one typo for so many letters. */
 const LETTERS_PER_TYPO = 6;
@@ -71,6 +72,12 @@ function strayCondition(operations: readonly NewOperation[], options: AppendOpti
   return givenEntries(options).some(isBare) ? `a subject is not an option: ${CONDITION_ADVICE}` : undefined;
 }
 
+/** Tells the field `schedule` of the HTTP API from an application's own. Without it, the operation would be appended at once. */
+function hasHttpSchedule(holder: unknown): boolean {
+  const keys = givenEntries(isRecord(holder) && holder.schedule).map(([key]) => key);
+  return ["after,name", "at,name", "cancel,name"].includes(keys.sort().join());
+}
+
 /** Describes the first mistake in the arguments of an append. `surplus` has the arguments after the options. */
 export function appendMistake(operations: readonly NewOperation[], options: AppendOptions, surplus: readonly unknown[]): string | undefined {
   const { unchangedSince = {}, idempotencyKey } = options;
@@ -78,6 +85,8 @@ export function appendMistake(operations: readonly NewOperation[], options: Appe
   if (!isRecord(options) && !Array.isArray(surplus[0])) return `the options are not an object: ${CONDITION_ADVICE}`;
   if (!isRecord(unchangedSince)) return 'unchangedSince is not an object such as { "orders/1": 0 }';
   if (!operations.every(({ headers }) => isRecord(headers ?? {}))) return 'headers is not an object such as { type: "paid" }';
+  const immediate = operations.filter((operation) => !isScheduleOperation(operation));
+  if ([options, ...immediate].some(hasHttpSchedule)) return "schedule would be ignored: use scheduled() or scheduleCancellation()";
   const withoutSubject = operations.filter(({ subject }) => subject === undefined);
   // The row of an outbox may have a column such as `idempotency_key`.
   const withKey = operations.filter((operation) => Object.hasOwn(operation, "idempotencyKey"));

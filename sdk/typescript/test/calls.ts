@@ -1,12 +1,15 @@
 // The calls of the scenarios that all SDKs share, as tests/processes/src/drivers/mod.rs describes them. It runs in Node.js and in a page.
 
 import { AppendError, Client, ExpiredError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "../src/index.js";
-import type { NewOperation, Operation } from "../src/index.js";
+import { scheduleCancellation, scheduled } from "../src/index.js";
+import type { NewOperation, Operation, PendingSchedule, ScheduleQuery, ScheduleTime } from "../src/index.js";
+
+type GivenOperation = NewOperation & { schedule?: { name: string; after_ms?: number; at_ms?: number; cancel?: boolean } };
 
 export interface Call {
   call: string;
   timeout_ms: number;
-  operations?: NewOperation[];
+  operations?: GivenOperation[];
   conditions?: { subject: string; unchanged_since: number }[];
   wait?: boolean;
   subjects?: string[];
@@ -49,6 +52,21 @@ function view({ index, subject, text }: Operation): CallResult {
   return { index, subject, data: text };
 }
 
+function viewSchedule({ dueTime, ...rest }: PendingSchedule): CallResult {
+  return { ...rest, due_time_ms: Date.parse(dueTime) };
+}
+
+function scheduleArguments(given: GivenOperation | undefined): [NewOperation, string, ScheduleTime] {
+  if (!given?.schedule) throw new Error("the call has no schedule");
+  const { name, at_ms: at, after_ms: after = 0 } = given.schedule;
+  return [given, name, at === undefined ? { after } : { at: new Date(at) }];
+}
+
+function toAppend(given: GivenOperation): NewOperation {
+  if (!given.schedule) return given;
+  return given.schedule.cancel ? scheduleCancellation(given.subject ?? "", given.schedule.name) : scheduled(...scheduleArguments(given));
+}
+
 /** Each handler waits until the test says how it ends. */
 async function consume(addresses: string, call: Call): Promise<CallResult> {
   const stop = new AbortController();
@@ -88,7 +106,7 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
   switch (call.call) {
     case "append": {
       const unchangedSince = Object.fromEntries((call.conditions ?? []).map((it) => [it.subject, it.unchanged_since]));
-      const { firstIndex, results } = await client.append(call.operations ?? [], { unchangedSince, wait, timeout });
+      const { firstIndex, results } = await client.append(call.operations?.map(toAppend) ?? [], { unchangedSince, wait, timeout });
       return { first_index: firstIndex, results: results.map((it) => it && new TextDecoder().decode(it)) };
     }
     case "read": {
@@ -109,6 +127,24 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
         if (batches.flat().length >= (call.count ?? 0)) return { batches, resume_token: batch.resumeToken };
       }
       return { error: "TIMED_OUT" };
+    }
+    case "set_schedule":
+      return viewSchedule(await client.setSchedule(...scheduleArguments(call.operations?.[0]), { timeout }));
+    case "schedule_next": {
+      const [operation, scheduleName, time] = scheduleArguments(call.operations?.[0]);
+      return { set: await client.scheduleNext(operation, scheduleName, from ?? 0, time, { timeout }) };
+    }
+    case "cancel_schedule":
+      return { cancelled: await client.cancelSchedule(subject, name, { timeout }) };
+    case "schedules": {
+      const schedules: CallResult[] = [];
+      let query: ScheduleQuery | null = { subject: call.subject, prefix: prefixes?.[0], limit: call.count };
+      while (query) {
+        const page = await client.schedules(query, { timeout });
+        schedules.push(...page.schedules.map(viewSchedule));
+        query = page.next;
+      }
+      return { schedules };
     }
     case "pause":
       return { paused: (await client.pauseConsumer(name, { timeout })).paused };

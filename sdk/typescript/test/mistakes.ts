@@ -3,7 +3,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { scheduled, type ScheduleTime } from "../src/index.js";
 import { startDevServer } from "../src/testing.js";
+
+await test("a schedule has one clear time, and keeps binary data", () => {
+  const operation = { subject: "a", data: new Uint8Array([1, 255]).subarray(1) };
+  const times = [{}, 30, { after: "30" }, { after: NaN }, { at: "2031-05-01T09:00" }, { at: new Date(NaN) }, { at: null }];
+  for (const time of [...times, { after: 0, at: new Date() }, { after: 1, unchangedSince: { a: 0 } }]) {
+    assert.throws(() => scheduled(operation, "n", time as ScheduleTime), /exactly one|is not a (number|valid)|would be ignored/);
+  }
+  assert.equal(Buffer.from(scheduled(operation, "n", { after: 1.5 }).data).toString("latin1"), '{"after_micros":1500}\n\xff');
+});
 
 await test("without types", async (t) => {
   const { client, stop } = await startDevServer();
@@ -22,6 +32,7 @@ await test("without types", async (t) => {
       [{ ...placed, conditions: isNew }],
       [placed, isNew],
       [placed, 0],
+      [{ ...placed, schedule: { name: "n", after: "30m" } }],
       [placed, {}, { unchangedSince: isNew }],
       [[placed, { ...placed, unchangedSince: 0 }]],
       [{ ...placed, options: { unchangedSince: isNew } }],
@@ -34,6 +45,11 @@ await test("without types", async (t) => {
       await assert.rejects(append(...given), { reason: "INVALID_REQUEST", appended: "no" }, JSON.stringify(given));
     }
     assert.equal((await client.read()).operations.length, 1);
+  });
+
+  await t.test("too long a schedule is not blamed on the version", async () => {
+    const long = { subject: "a", data: "x".repeat((1 << 20) + 1) };
+    await assert.rejects(client.setSchedule(long, "n", { after: 0 }), { reason: "INVALID_OPERATION" });
   });
 
   await t.test("harmless keys are ignored", async () => {

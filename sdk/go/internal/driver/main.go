@@ -22,10 +22,7 @@ type call struct {
 	ID         uint64
 	Call       string
 	TimeoutMs  int64 `json:"timeout_ms"`
-	Operations []struct {
-		Data, Subject string
-		Headers       map[string]string
-	}
+	Operations []givenOperation
 	Conditions []struct {
 		Subject        string
 		UnchangedSince uint64 `json:"unchanged_since"`
@@ -113,6 +110,19 @@ func (c call) run(client *raftlog.Client) (object, error) {
 			}
 		}
 		return object{"operations": describe(operations)}, nil
+	case "set_schedule":
+		o := c.Operations[0]
+		schedule, err := client.SetSchedule(ctx, o.plain(), o.Schedule.Name, o.due())
+		return describeSchedule(schedule), err
+	case "schedule_next":
+		o := c.Operations[0]
+		isSet, err := client.ScheduleNext(ctx, o.plain(), o.Schedule.Name, c.From, o.due())
+		return object{"set": isSet}, err
+	case "cancel_schedule":
+		wasPending, err := client.CancelSchedule(ctx, c.Subject, c.Name)
+		return object{"cancelled": wasPending}, err
+	case "schedules":
+		return c.schedules(ctx, client)
 	case "batches":
 		return c.batches(ctx, client, selection)
 	case "pause", "resume", "redeliver", "explain":
@@ -146,7 +156,7 @@ func (c call) batches(ctx context.Context, client *raftlog.Client, selection raf
 func (c call) append(ctx context.Context, client *raftlog.Client) (object, error) {
 	var operations []raftlog.NewOperation
 	for _, o := range c.Operations {
-		operations = append(operations, raftlog.NewOperation{Data: []byte(o.Data), Subject: o.Subject, Headers: o.Headers})
+		operations = append(operations, o.toAppend())
 	}
 	var options []raftlog.AppendOption
 	for _, condition := range c.Conditions {

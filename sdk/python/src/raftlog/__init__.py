@@ -38,6 +38,7 @@ from ._machine import (
     Position,
     StateMachine,
 )
+from ._schedules import PendingSchedule, SchedulePage, schedule_cancellation, scheduled
 from ._server import serve
 from ._timers import Timers
 from ._types import Appended, Batch, Duration, History, ListedSubject, NewOperation, Operation, QueryAnswer, SubjectPage
@@ -80,18 +81,22 @@ __all__ = [
     "OutcomeUnknownError",
     "Output",
     "ParkError",
+    "PendingSchedule",
     "Position",
     "PostponeError",
     "QueryAnswer",
     "Queue",
     "QueueState",
     "RetryAfterError",
+    "SchedulePage",
     "StateMachine",
     "SubjectPage",
     "SubjectProgress",
     "SubjectState",
     "Timers",
     "Watch",
+    "schedule_cancellation",
+    "scheduled",
     "serve",
 ]
 

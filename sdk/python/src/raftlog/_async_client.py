@@ -7,18 +7,20 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import datetime
 
-from . import _append, _consumers, _query, _subjects
+from . import _append, _consumers, _query, _schedules, _subjects
 from ._asyncio_loop import running_loop
 from ._batches import Submission
 from ._cluster import Cluster
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
+from ._errors import ConditionFailedError
 from ._handlers import Delivery, Tasks
 from ._logger import Logger
 from ._reader import Reader, read_request, watch_request
+from ._schedules import PendingSchedule, SchedulePage
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._traces import Traces
-from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage, to_time
 from ._worker import Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -210,6 +212,84 @@ class AsyncClient:
         """
         request = _subjects.prepare(prefix, after, limit, from_index, to_index, with_operations)
         return await _subjects.page(self._cluster(), request, self._shared.limit(timeout))
+
+    async def set_schedule(
+        self,
+        operation: NewOperation,
+        name: str,
+        *,
+        after: Duration | None = None,
+        at: datetime | None = None,
+        conditions: Mapping[str, int] | None = None,
+        idempotency_key: str | None = None,
+        timeout: Duration | None = None,
+    ) -> PendingSchedule:
+        """Has the cluster append an operation later, exactly once.
+
+        Give either `after`, or `at` with a time zone, up to ten years ahead. A past time fires at once. It replaces a
+        pending schedule with the same subject and `name`, which has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`.
+
+        The other arguments and the errors are those of `append_all`. Conditions apply now, and not when it fires. The
+        cluster has to be an event store at feature level 6.
+        """
+        setting = _schedules.scheduled(operation, name, after=after, at=at)
+        appended = await self.append_all(
+            [setting], conditions=conditions, idempotency_key=idempotency_key, timeout=timeout
+        )
+        return PendingSchedule(operation.subject, name, to_time(appended.due_time_micros), appended.first_index)
+
+    async def schedule_next(
+        self,
+        operation: NewOperation,
+        name: str,
+        fired_index: int,
+        *,
+        after: Duration | None = None,
+        at: datetime | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Sets the next occurrence of a recurring job.
+
+        Returns False and changes nothing if the schedule was set or cancelled since `fired_index`, the index of the
+        operation that the handler has got. So a repeated delivery is harmless, and a cancellation holds.
+        """
+        conditions = {_schedules.subject_of(operation.subject, name): fired_index}
+        try:
+            await self.set_schedule(operation, name, after=after, at=at, conditions=conditions, timeout=timeout)
+        except ConditionFailedError:
+            return False
+        return True
+
+    async def cancel_schedule(
+        self,
+        subject: str,
+        name: str,
+        *,
+        conditions: Mapping[str, int] | None = None,
+        idempotency_key: str | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Returns whether the schedule was pending. If so, it never fires. The errors are those of `append_all`."""
+        marker = _schedules.schedule_cancellation(subject, name)
+        appended = await self.append_all(
+            [marker], conditions=conditions, idempotency_key=idempotency_key, timeout=timeout
+        )
+        return appended.cancelled
+
+    async def schedules(
+        self,
+        subject: str | None = None,
+        *,
+        prefix: str = "",
+        after: str = "",
+        limit: int = 100,
+        from_index: int = 1,
+        to_index: int | None = None,
+        timeout: Duration | None = None,
+    ) -> SchedulePage:
+        """A page of the pending schedules of a `subject`, or of a `prefix`. Pages continue as those of `subjects`."""
+        request = _schedules.list_request(subject, prefix, after, limit, from_index, to_index)
+        return await _schedules.page(self._cluster(), request, self._shared.limit(timeout))
 
     async def query(self, query: bytes | str, *, stale: bool = False, timeout: Duration | None = None) -> QueryAnswer:
         """Queries the state machine. The answer reflects all operations acknowledged so far, unless `stale`."""

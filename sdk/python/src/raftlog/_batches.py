@@ -202,7 +202,7 @@ class Sender:
         results = [executed.result if executed.result_available else None for executed in outcome.results]
         if is_crowded and None in results:
             return Failure(Kind.REPEAT, address, "its response had no room for the result", first_index=index)
-        return Appended(index, outcome.time_micros, results)
+        return Appended(index, outcome.time_micros, results, outcome.due_time_micros, outcome.cancelled)
 
 
 class Queue:

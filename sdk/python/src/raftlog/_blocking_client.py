@@ -6,21 +6,22 @@ import weakref
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 
-from . import _append, _consumers, _process, _query, _subjects
+from . import _append, _consumers, _process, _query, _schedules, _subjects
 from ._batches import Sender, Submission
 from ._clock import monotonic
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
-from ._errors import Error, NoOutcomeInTimeError, NotAppendedError, TimedOutError
+from ._errors import ConditionFailedError, Error, NoOutcomeInTimeError, NotAppendedError, TimedOutError
 from ._handlers import Delivery, Threads
 from ._logger import Logger
 from ._loop import Result
 from ._reader import Reader, read_request, watch_request
 from ._retry import TIMED_OUT
+from ._schedules import PendingSchedule, SchedulePage
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._thread_loop import Signal, ThreadLoop
 from ._traces import Traces
-from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage, to_time
 from ._worker import Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -233,6 +234,70 @@ class Client:
         request = _subjects.prepare(prefix, after, limit, from_index, to_index, with_operations)
         seconds = self._shared.limit(timeout)
         return self._run(lambda sender: _subjects.page(sender.cluster, request, seconds), seconds)
+
+    def set_schedule(
+        self,
+        operation: NewOperation,
+        name: str,
+        *,
+        after: Duration | None = None,
+        at: datetime | None = None,
+        conditions: Mapping[str, int] | None = None,
+        idempotency_key: str | None = None,
+        timeout: Duration | None = None,
+    ) -> PendingSchedule:
+        """Has the cluster append an operation later, exactly once, see `AsyncClient.set_schedule`."""
+        setting = _schedules.scheduled(operation, name, after=after, at=at)
+        appended = self.append_all([setting], conditions=conditions, idempotency_key=idempotency_key, timeout=timeout)
+        return PendingSchedule(operation.subject, name, to_time(appended.due_time_micros), appended.first_index)
+
+    def schedule_next(
+        self,
+        operation: NewOperation,
+        name: str,
+        fired_index: int,
+        *,
+        after: Duration | None = None,
+        at: datetime | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Sets the next occurrence of a recurring job, see `AsyncClient.schedule_next`."""
+        conditions = {_schedules.subject_of(operation.subject, name): fired_index}
+        try:
+            self.set_schedule(operation, name, after=after, at=at, conditions=conditions, timeout=timeout)
+        except ConditionFailedError:
+            return False
+        return True
+
+    def cancel_schedule(
+        self,
+        subject: str,
+        name: str,
+        *,
+        conditions: Mapping[str, int] | None = None,
+        idempotency_key: str | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Returns whether the schedule was pending. If so, it never fires. The errors are those of `append_all`."""
+        marker = _schedules.schedule_cancellation(subject, name)
+        appended = self.append_all([marker], conditions=conditions, idempotency_key=idempotency_key, timeout=timeout)
+        return appended.cancelled
+
+    def schedules(
+        self,
+        subject: str | None = None,
+        *,
+        prefix: str = "",
+        after: str = "",
+        limit: int = 100,
+        from_index: int = 1,
+        to_index: int | None = None,
+        timeout: Duration | None = None,
+    ) -> SchedulePage:
+        """A page of the pending schedules of a `subject`, or of a `prefix`. Pages continue as those of `subjects`."""
+        request = _schedules.list_request(subject, prefix, after, limit, from_index, to_index)
+        seconds = self._shared.limit(timeout)
+        return self._run(lambda sender: _schedules.page(sender.cluster, request, seconds), seconds)
 
     def query(self, query: bytes | str, *, stale: bool = False, timeout: Duration | None = None) -> QueryAnswer:
         """Queries the state machine, see `AsyncClient.query`."""

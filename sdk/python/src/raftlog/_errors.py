@@ -64,7 +64,7 @@ class IdempotencyKeyReusedError(NotAppendedError):
 
 
 class FeatureUnavailableError(NotAppendedError):
-    """The cluster is below feature level 3: see `raftctl feature-level`."""
+    """The cluster is below the feature level that the append needs: see `raftctl feature-level`."""
 
 
 class OutcomeUnknownError(AppendError):

@@ -49,6 +49,7 @@ KINDS = {
             "SESSION_EXPIRED",
             "SEQUENCE_REUSED",
             "FEATURE_UNAVAILABLE",
+            "NOT_APPLICABLE",
             "CONDITION_FAILED",
             "CONDITION_TOO_OLD",
             "IDEMPOTENCY_KEY_REUSED",

@@ -27,16 +27,17 @@ def prepare(
 
 
 async def page(cluster: Cluster, request: ListSubjectsRequest, timeout: float) -> SubjectPage:
+    return _to_page(await fetch(cluster, request, timeout))
+
+
+async def fetch(cluster: Cluster, request: ListSubjectsRequest, timeout: float) -> ListSubjectsResponse:
     search = Search(cluster, timeout)
     while True:
         try:
             connection = await cluster.connect(search.deadline - monotonic())
             # If this member hangs, there is time left for another.
             limit = min(search.deadline - monotonic(), timeout / SILENCE_DIVISOR)
-            answer = await cluster.call(
-                connection, "ListSubjects", request, ListSubjectsResponse, limit, "OperationLog"
-            )
-            return _to_page(answer)
+            return await cluster.call(connection, "ListSubjects", request, ListSubjectsResponse, limit, "OperationLog")
         except Failure as failure:
             await sleep(cluster.loop, search.delay_after(failure))
 

@@ -75,6 +75,10 @@ class Appended:
     """Their time. 0 if a retry was answered after the leader had forgotten it."""
     results: Sequence[bytes | None]
     """With `wait=True`, one for each operation: None if the executor gives none, or the leader no longer has it."""
+    due_time_micros: int = field(default=0, repr=False)
+    """If the only operation sets a schedule, its due time."""
+    cancelled: bool = field(default=False, repr=False)
+    """If the only operation cancels a schedule, whether that was pending."""
 
     @property
     def time(self) -> datetime | None:

@@ -10,13 +10,14 @@ use super::server::{LARGE_BYTES, MockAppendFault};
 use super::{SHORT, SdkScenarioFixture, assert_has};
 
 /// The reasons after which nothing was appended, and another attempt would not help.
-const FINAL: [(&str, Code); 9] = [
+const FINAL: [(&str, Code); 10] = [
     (reason::DISK_FULL, Code::ResourceExhausted),
     (reason::INVALID_OPERATION, Code::InvalidArgument),
     (reason::SEQUENCE_REUSED, Code::FailedPrecondition),
     (reason::UNAUTHENTICATED, Code::Unauthenticated),
     (reason::FORBIDDEN, Code::PermissionDenied),
     (reason::FEATURE_UNAVAILABLE, Code::FailedPrecondition),
+    (reason::NOT_APPLICABLE, Code::FailedPrecondition),
     (reason::CONDITION_FAILED, Code::FailedPrecondition),
     (reason::CONDITION_TOO_OLD, Code::OutOfRange),
     (reason::IDEMPOTENCY_KEY_REUSED, Code::FailedPrecondition),

@@ -7,8 +7,8 @@ use raftlog_client::{Append, NewOperation, Options, Selection};
 use raftlog_proto::reason;
 use serde_json::{Value, json};
 
-use super::assert_has;
 use super::reads::indexes;
+use super::{assert_has, schedules};
 
 /// The kept operations before the expired one fill more than a page of the HTTP API.
 const EARLY_OPERATIONS: usize = 1_010;
@@ -39,11 +39,14 @@ pub(super) async fn run_scenarios(drivers: Vec<BuiltSdkTestDriver>) {
     })
     .await;
     let kept: Vec<u64> = (first..gone).chain([gone + 1]).collect();
-    for built in drivers {
+    for (number, built) in drivers.into_iter().enumerate() {
         println!("{built:?}");
         let driver = built.start(&[cluster.address(1).to_string()]);
         from_the_beginning(&driver, &kept, gone).await;
         from_an_index(&driver, gone).await;
+        // Schedules need an event store too, so they share this cluster.
+        let prefix = format!("later/{number}/");
+        Box::pin(schedules::run_scenarios(&driver, &client, &prefix)).await;
     }
 }
 

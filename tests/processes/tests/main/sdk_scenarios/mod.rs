@@ -13,6 +13,7 @@ mod links;
 mod loads;
 mod reads;
 mod refused_workers;
+mod schedules;
 mod server;
 mod steering;
 mod traces;
@@ -160,11 +161,12 @@ async fn all_sdks_say_what_version_0_4_lacks() {
         let stage = workers::SdkConsumerWorkerFixture::new(built, &cluster);
         jobs::run_with_release(&stage, &format!("old{number}")).await;
         expiry::run_with_release(&stage.driver).await;
+        schedules::run_with_release(&stage.driver).await;
     }
 }
 
 #[test_support::test]
-async fn all_sdks_tell_what_has_expired() {
+async fn all_sdks_handle_expiry_and_schedules() {
     Box::pin(expiry::run_scenarios(BuiltSdkTestDriver::of_all_sdks())).await;
 }
 

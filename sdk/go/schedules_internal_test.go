@@ -1,0 +1,21 @@
+package raftlog
+
+import (
+	"testing"
+	"time"
+)
+
+func TestScheduleTimesNeverBecomeEarlier(t *testing.T) {
+	for want, due := range map[string]ScheduleTime{
+		`{"after_micros":2}`:             After(1001 * time.Nanosecond),
+		`{"after_micros":0}`:             After(-time.Hour),
+		`{"at_micros":1000001}`:          At(time.Unix(1, 1)),
+		`{"at_micros":0}`:                At(time.Unix(-1, 0)),
+		`{"at_micros":9223372036854776}`: At(time.Unix(1<<60, 0)),
+		`{}`:                             At(time.Time{}),
+	} {
+		if got := Scheduled(NewOperation{Data: []byte("\xff")}, "n", due).Data; string(got) != want+"\n\xff" {
+			t.Errorf("got %q, want %s", got, want)
+		}
+	}
+}
