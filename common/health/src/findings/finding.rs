@@ -69,6 +69,7 @@ pub enum HealthFindingKind {
     ExpiryBlocked,
     ExpiryHeldBack,
     ExpiryRulesDiffer,
+    SchedulesLate,
     ConsumerOutOfRange,
     ConsumerTooManyQueues,
     ConsumerChunkDamaged,

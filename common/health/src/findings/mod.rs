@@ -13,6 +13,7 @@ mod log_time;
 mod members;
 mod parking;
 mod reachability;
+mod schedules;
 mod security;
 mod space;
 mod state;
@@ -59,6 +60,7 @@ pub fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<Hea
         findings.extend(execution::findings(health));
         findings.extend(parking::findings(health));
         findings.extend(expiry::findings(health));
+        findings.extend(schedules::finding(health));
         findings.extend(security::findings(health));
         findings.extend(feature_findings(health, advice));
     }

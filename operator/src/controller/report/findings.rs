@@ -54,6 +54,10 @@ fn degraded_text(problem: HealthFindingKind) -> Option<DegradedConditionText> {
             reason: "ExpiryBlocked",
             message: "a rule of spec.expire cannot act, so the volumes fill: see condition ExpiryPending",
         },
+        HealthFindingKind::SchedulesLate => DegradedConditionText {
+            reason: "SchedulesLate",
+            message: "schedules are a minute or more late",
+        },
         HealthFindingKind::FlagWaits => DegradedConditionText {
             reason: "FlagWaits",
             message: "a setting has no effect below feature level 6: see condition FeatureLevelPending",

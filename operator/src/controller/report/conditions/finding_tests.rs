@@ -154,6 +154,7 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
         ExpiryBlocked => "Degraded=true ExpiryBlocked", |it| it.expiring_prefix().set_state(PrefixExpiryState::TooManyPrefixes);
         ExpiryHeldBack => "ExpiryHeldBack=true Consumer", |it| it.expiring_prefix().hold.get_or_insert_default().held_milliseconds = 61_000;
         ExpiryRulesDiffer => "ExpiryPending=true RulesDiffer", |it| it.node(3).expiry = Some(RaftClusterFixture::active_expiry());
+        SchedulesLate => "Degraded=true SchedulesLate", |it| it.node(1).schedules.get_or_insert_default().late_seconds = 60;
 
         RetentionDiffers => "HistoryIncomplete=true SettingsDiffer", |it| it.world.retain_from(3, 1);
         ChunkDamaged => "HistoryIncomplete=true ChunkDamaged", |it| it.set_history(&[3], HistoryState::Damaged);
