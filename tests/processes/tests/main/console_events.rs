@@ -1,6 +1,7 @@
 //! The view of events of `raftctl ui`, in a browser.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use processes::browser::HeadlessBrowser;
 use processes::cluster::{TestCluster, TestClusterConfig};
@@ -331,6 +332,21 @@ async fn an_open_page_replaces_erased_events_and_drops_expired_ones() {
     )
     .await;
     expect_expiry(&mut browser, &server, &address).await;
+    expect_schedule(&mut browser, &client, &address).await;
+}
+
+async fn expect_schedule(browser: &mut HeadlessBrowser, client: &Client, address: &str) {
+    let operation = NewOperation::new("cancelled").subject("orders/1");
+    client
+        .set_schedule("unpaid", Duration::from_hours(24), operation)
+        .await
+        .unwrap();
+    browser
+        .open(&format!("http://{address}/events?subject=orders/1"), "")
+        .await;
+    wait_until(browser, "a pending schedule", "shows('unpaid is due at 20')").await;
+    assert!(client.cancel_schedule("orders/1", "unpaid").await.unwrap());
+    wait_until(browser, "its cancellation", "!shows('Pending schedules')").await;
 }
 
 /// A consumer keeps a job from expiring until the page has shown it.

@@ -613,7 +613,15 @@ impl ErasureVerificationClient {
             }
             "GET /v1/operations" => (format!("?from={index}&skip_expired=true"), Value::Null),
             "GET /v1/subjects" => (format!("?data=true&prefix={SUBJECT}"), Value::Null),
-            "GET /v1/consumers" => (format!("?subject={SUBJECT}"), Value::Null),
+            "PUT /v1/schedules" => (
+                format!("?subject={SUBJECT}&name=n&after=1d&unchanged_since=0"),
+                json!("new"),
+            ),
+            "DELETE /v1/schedules" => (
+                format!("?subject={SUBJECT}&name=n&unchanged_since=0"),
+                Value::Null,
+            ),
+            "GET /v1/schedules" | "GET /v1/consumers" => (format!("?subject={SUBJECT}"), Value::Null),
             "POST /v1/query" => (String::new(), json!(index)),
             "POST /v1/consumers/{name}/pull" => {
                 let lease = ConsumerHttpClient::new(&http, WARM).lease("max=9").await;

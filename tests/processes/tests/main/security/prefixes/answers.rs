@@ -485,6 +485,9 @@ impl TenantIsolationTestClient {
                 format!("data=true&limit=2&prefix={}", prefixes.concat()),
                 Value::Null,
             ),
+            "PUT /v1/schedules" => (format!("subject={subject}&name=n&after=1d"), json!("own")),
+            "DELETE /v1/schedules" => (format!("subject={subject}&name=n&unchanged_since=0"), Value::Null),
+            "GET /v1/schedules" => (format!("prefix={}", prefixes.concat()), Value::Null),
             "PUT /v1/consumers/{name}" => (
                 "update=true".into(),
                 json!({"start": "first", "subjects": subjects, "prefixes": prefixes}),
@@ -524,6 +527,9 @@ impl TenantIsolationTestClient {
         let is_of_others = self.is_limited && path.contains("/theirs");
         let expected: &[u16] = if is_of_others {
             &[403]
+        } else if route == "PUT /v1/schedules" {
+            // This cluster is no event store.
+            &[403, 409]
         } else if route.ends_with("/redeliver") {
             // The subject may be outside the filter, or the index beyond the position.
             &[200, 400, 403, 404]

@@ -1,6 +1,7 @@
 //! Clients that are limited to prefixes, at the ports of nodes and replicators.
 
 mod answers;
+mod schedules;
 mod versions;
 
 use std::time::{Duration, SystemTime};
@@ -40,10 +41,20 @@ rules:
 
 /// A cluster whose nodes and replicators have the file `access.yaml`. It is not started.
 async fn prepare(members: u32, rules: &str) -> (TestCluster, TestCertificates, TempDir) {
+    prepare_with(
+        TestClusterConfig::with_timings("3s..4s", "100ms").of(members),
+        rules,
+    )
+    .await
+}
+
+async fn prepare_with(
+    mut options: TestClusterConfig,
+    rules: &str,
+) -> (TestCluster, TestCertificates, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
-    let mut options = TestClusterConfig::with_timings("3s..4s", "100ms").of(members);
     for flags in [&mut options.node_flags, &mut options.replicator_flags] {
         flags.extend(certificates.flags());
         let access = certificates.path("access.yaml").display().to_string();
