@@ -143,3 +143,12 @@ impl fmt::Display for ScheduleSubject<'_> {
 pub fn owning_subject(subject: &str) -> &str {
     ScheduleSubject::parse(subject).map_or(subject, |schedule| schedule.subject)
 }
+
+/// The text that an access rule has to cover for this subject or prefix. Like [`owning_subject`], but also `P` for `$schedule/P`.
+pub fn owning_prefix(text: &str) -> &str {
+    let Some(rest) = text.strip_prefix(SCHEDULE_PREFIX) else {
+        return text;
+    };
+    rest.rsplit_once(NAME_SEPARATOR)
+        .map_or(rest, |(subject, _)| subject)
+}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::v1::ConsumerFilter;
 
 /// The operations that a read is about.
@@ -33,5 +34,11 @@ pub fn covers_prefix(filter: &ConsumerFilter, prefix: &str) -> bool {
     if filter.subjects.is_empty() && filter.prefixes.is_empty() {
         return !prefix.starts_with('$');
     }
-    filter.prefixes.iter().any(|own| prefix.starts_with(own))
+    filter.prefixes.iter().any(|own| prefix_selects(own, prefix))
+}
+
+/// Whether a consumer's prefix selects this subject or longer prefix. Only a prefix that begins with `$schedule/` selects schedules,
+/// because a client may consume `$` without the permission for their subjects.
+pub fn prefix_selects(prefix: &str, text: &str) -> bool {
+    text.starts_with(prefix) && (prefix.len() >= SCHEDULE_PREFIX.len() || !text.starts_with(SCHEDULE_PREFIX))
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use raftlog_proto::schedule::owning_prefix;
+
 use super::{AccessPrincipal, Permission, PermissionSet, YamlScalar};
 use crate::identity::CallerIdentity;
 use crate::prefixes::{SubjectPrefixSet, proposed};
@@ -35,8 +37,10 @@ impl GrantedPermissions {
         self.limited.iter().filter_map(move |sets| sets.get(at?))
     }
 
-    /// Whether the client has the permission for this subject, and so for every subject with this prefix.
+    /// Whether the client has the permission for this subject, and so for every subject with this prefix. A schedule counts as the subject
+    /// to which it appends. A prefix such as `$` is no exception, because it selects no schedules for a limited client.
     pub(crate) fn covers(&self, permission: Permission, text: &str) -> bool {
+        let text = owning_prefix(text);
         self.unlimited.include(permission) || self.sets(permission).any(|set| set.cover(text))
     }
 
@@ -66,7 +70,7 @@ impl GrantedPermissions {
             let mut sets = self.limited.iter().flat_map(|sets| sets.iter());
             sets.any(|set| set.extend_beyond(beginning) && !set.cover(beginning))
         };
-        let prefix = Some(proposed(text, is_shared)).filter(|prefix| !prefix.is_empty());
+        let prefix = Some(proposed(owning_prefix(text), is_shared)).filter(|prefix| !prefix.is_empty());
         self.rule_with(permissions, prefix.into_iter())
     }
 

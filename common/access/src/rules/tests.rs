@@ -262,3 +262,21 @@ fn rule_with_the_reserved_prefix_allows_filters_with_it() {
         assert_eq!(granted.covers(Permission::Read, text), is_covered, "{text}");
     }
 }
+
+#[test]
+fn a_schedule_needs_the_permission_for_its_subject() {
+    let file = r#"rules: [{who: {commonName: a}, may: [submit], prefixes: ["$", "a/", "b#"]}]"#;
+    let rules = AccessFile::parse(file).unwrap().rules().unwrap().unwrap();
+    let granted = rules.granted(&certificate("a", "x"));
+    for (text, is_covered) in [
+        ("$schedule/a/1#x", true),
+        ("$schedule/a/", true),
+        ("$schedule/b#1#x", true),
+        ("$schedule/b#x", false),
+        ("$schedule/b#", false),
+        ("$schedule/c#x", false),
+        ("$schedule/", false),
+    ] {
+        assert_eq!(granted.covers(Permission::Submit, text), is_covered, "{text}");
+    }
+}

@@ -1,5 +1,6 @@
 //! A caller's permissions for a consumer. Every call checks them again, so a rule that is narrowed applies at once.
 
+use raftlog_proto::schedule::owning_prefix;
 use raftlog_proto::v1::{ConsumerCaller, ConsumerFilter, ConsumerSettings};
 
 use crate::api::ConsumerRejection;
@@ -88,11 +89,17 @@ pub(crate) fn may_name(caller: &ConsumerCaller, name: &str) -> Result<(), Consum
 fn check_within(filter: &ConsumerFilter, prefixes: &[String]) -> Result<(), ConsumerRejection> {
     let mut texts = filter.subjects.iter().chain(&filter.prefixes).peekable();
     let has_filter = texts.peek().is_some();
-    let outside = texts.filter(|text| !prefixes.iter().any(|prefix| text.starts_with(prefix)));
-    let outside: Vec<String> = outside.take(OUTSIDE_ENTRIES_MAX).cloned().collect();
+    let outside = texts
+        .map(|text| owning_prefix(text))
+        .filter(|text| !prefixes.iter().any(|prefix| text.starts_with(prefix)));
+    let mut outside: Vec<String> = outside.take(OUTSIDE_ENTRIES_MAX).map(str::to_owned).collect();
     if has_filter && outside.is_empty() {
         Ok(())
     } else {
+        // The prefix `$schedule/` needs a rule for all subjects.
+        if outside.iter().any(String::is_empty) {
+            outside.clear();
+        }
         Err(ConsumerRejection::OutsidePrefixes(outside))
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use raftlog_application::attributes::check_subject;
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::ConsumerFilter;
-use raftlog_replicate_log::selection::covers_prefix;
 pub use raftlog_replicate_log::selection::matches;
+use raftlog_replicate_log::selection::{covers_prefix, prefix_selects};
 
 use crate::api::{ConsumerRejection, require};
 
@@ -61,7 +61,7 @@ fn without_covered_entries(filter: &ConsumerFilter) -> ConsumerFilter {
     shorter.subjects.retain(|subject| !covers_prefix(filter, subject));
     shorter.prefixes.retain(|prefix| {
         let mut others = filter.prefixes.iter().filter(|other| *other != prefix);
-        !others.any(|other| prefix.starts_with(other))
+        !others.any(|other| prefix_selects(other, prefix))
     });
     shorter
 }

@@ -18,6 +18,18 @@ fn in_log_order(mut settings: ConsumerSettings) -> ConsumerSettings {
 }
 
 #[test]
+fn only_a_filter_that_names_schedules_selects_them() {
+    for (prefix, expected) in [
+        ("$", "$x:1"),
+        ("$schedule", ""),
+        ("$schedule/", "$schedule/a#b:2"),
+    ] {
+        let mut fixture = ConsumerFixture::with("$x $schedule/a#b", filtered(&[], &[prefix]));
+        assert_eq!(format_leases(&fixture.pull(10, 10)), expected, "{prefix}");
+    }
+}
+
+#[test]
 fn filter_order_and_start_select_the_leases() {
     for (settings, expected) in [
         (defaults(), "a/1:1,5 b:2 :3 a/2:6"),

@@ -7,6 +7,7 @@ use raftlog_proto::FILTERS_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::schedule::{CURSOR_SUBJECT, SCHEDULE_PREFIX};
 use thiserror::Error;
 
 use super::schedule_keys::is_second_key;
@@ -76,6 +77,26 @@ impl SubjectFilter {
             check_subject(text)?;
         }
         Ok(Some(Self::of(subjects.iter(), prefixes.iter())))
+    }
+
+    /// Like [`SubjectFilter::new`], but a prefix such as `$`, which is shorter than `$schedule/`, selects no schedules.
+    pub fn with_named_schedules_only(
+        subjects: &[String],
+        prefixes: &[String],
+    ) -> Result<Option<Self>, InvalidSubjectFilter> {
+        let whole = Self::new(subjects, prefixes)?;
+        let is_wide =
+            |prefix: &String| prefix != SCHEDULE_PREFIX && SCHEDULE_PREFIX.starts_with(prefix.as_str());
+        if !prefixes.iter().any(is_wide) {
+            return Ok(whole);
+        }
+        // All reserved subjects continue with a small letter, and only those of schedules and of their cursor with an `s`.
+        let letters = ('a'..='z').filter(|letter| *letter != 's');
+        let mut narrowed: Vec<String> = letters.map(|letter| format!("${letter}")).collect();
+        narrowed.push(CURSOR_SUBJECT.to_owned());
+        narrowed.retain(|text| prefixes.iter().any(|prefix| text.starts_with(prefix)));
+        narrowed.extend(prefixes.iter().filter(|prefix| !is_wide(prefix)).cloned());
+        Ok(Some(Self::of(subjects.iter(), narrowed.iter())))
     }
 
     /// The subjects and prefixes of an erasure, if it has any.

@@ -476,7 +476,9 @@ impl ConsumerHistoryReader {
 /// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
 pub(super) fn filter_of(selection: &SubjectSelection) -> Result<Option<SubjectFilter>, LogQueryError> {
     let filter = match selection {
-        SubjectSelection::Filter(filter) => SubjectFilter::new(&filter.subjects, &filter.prefixes),
+        SubjectSelection::Filter(filter) => {
+            SubjectFilter::with_named_schedules_only(&filter.subjects, &filter.prefixes)
+        }
         SubjectSelection::Subject(subject) if subject.is_empty() => Ok(None),
         SubjectSelection::Subject(subject) => SubjectFilter::new(&[subject.to_string()], &[]),
     };

@@ -45,6 +45,7 @@ use raftlog_net::streams::loads::is_load;
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot, StreamSlotKind};
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
+use raftlog_proto::schedule::owning_subject;
 use raftlog_proto::v1::operation_log_server::OperationLog;
 use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadManyRequest,
@@ -125,7 +126,7 @@ impl OperationLogService {
         let filter = match visibility {
             AuthorizedReadScope::LimitedToOne => None,
             AuthorizedReadScope::Full | AuthorizedReadScope::Limited => {
-                filter(&request.subjects, &request.subject_prefixes)?
+                filter(&request.subjects, &request.subject_prefixes, visibility)?
             }
         };
         if request.limit > 0 && request.last > 0 {
@@ -209,7 +210,7 @@ impl OperationLogService {
         let operation = self.spawner.reader.look_up_kept(from).await?;
         let cutoffs = self.spawner.reader.cutoffs();
         let is_within = |prefix: &String| match &operation {
-            Some(operation) => operation.subject().starts_with(prefix),
+            Some(operation) => owning_subject(operation.subject()).starts_with(prefix),
             None => from <= cutoffs.highest_overlapping(prefix),
         };
         if from == to && prefixes.iter().any(is_within) {
@@ -251,7 +252,7 @@ impl OperationLog for OperationLogService {
         let archiver = self.admit_archiver(&request, peer)?;
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
-        let filter = filter(&request.subjects, &request.subject_prefixes)?;
+        let filter = filter(&request.subjects, &request.subject_prefixes, visibility)?;
         let policy = expired_reads::policy_of_watch(&request, filter.as_ref())?;
         let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
@@ -495,8 +496,17 @@ fn hashes(visibility: AuthorizedReadScope) -> LogHashVisibility {
 }
 
 /// `None` if the request has no filter.
-fn filter(subjects: &[String], prefixes: &[String]) -> Result<Option<SubjectFilter>, Status> {
-    SubjectFilter::new(subjects, prefixes).map_err(|invalid| wire::invalid(&invalid.to_string()))
+fn filter(
+    subjects: &[String],
+    prefixes: &[String],
+    visibility: AuthorizedReadScope,
+) -> Result<Option<SubjectFilter>, Status> {
+    let filter = if visibility == AuthorizedReadScope::Full {
+        SubjectFilter::new(subjects, prefixes)
+    } else {
+        SubjectFilter::with_named_schedules_only(subjects, prefixes)
+    };
+    filter.map_err(|invalid| wire::invalid(&invalid.to_string()))
 }
 
 /// `None` if the request has no time.

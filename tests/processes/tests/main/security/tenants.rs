@@ -152,7 +152,7 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
 }
 
 #[test_support::test]
-async fn rules_of_expiry_are_hidden_from_a_tenant_with_the_reserved_prefix() {
+async fn rules_of_expiry_and_schedules_are_hidden_from_a_tenant_with_the_reserved_prefix() {
     const RULE: &str = "hidden/=1d";
     let directory = tempfile::tempdir().unwrap();
     let certificates = TestCertificates::create(directory.path());
@@ -195,5 +195,29 @@ async fn rules_of_expiry_are_hidden_from_a_tenant_with_the_reserved_prefix() {
         let consumer = ConsumerHttpClient::new(client, name).create(settings).await;
         let lease = consumer.lease("max=1").await.to_string();
         assert_eq!(lease.contains(RULE), has_rule, "{lease}");
+    }
+
+    let settings = json!({"prefixes": ["$", "$schedule/orders/"], "start": "new"});
+    let consumer = ConsumerHttpClient::new(&billing, "own").create(settings).await;
+    let setting = "{\"after_micros\":86400000000}\ndata";
+    let foreign = ops.append("$schedule/secret%23a", setting).await;
+    let own = billing.append("$schedule/orders/1%23a", setting).await;
+    assert_eq!(billing.get(&format!("/v1/operations/{own}")).await.status, 200);
+    assert!(!consumer.lease("max=1").await.to_string().contains("secret"));
+    for (path, status) in [
+        (format!("operations/{foreign}"), 403),
+        ("operations?subject=$schedule/secret%23a".to_owned(), 403),
+        ("operations?prefix=$schedule/".to_owned(), 403),
+        ("subjects?prefix=$schedule/".to_owned(), 403),
+        ("subjects?prefix=$".to_owned(), 200),
+        ("operations?prefix=$s".to_owned(), 200),
+        (
+            format!("operations?prefix=$&{full_filter}&follow=true&to={own}"),
+            200,
+        ),
+    ] {
+        let response = billing.get(&format!("/v1/{path}")).await;
+        let is_shown = String::from_utf8_lossy(&response.body).contains("secret#a");
+        assert_eq!((response.status, is_shown), (status, false), "{path}");
     }
 }
