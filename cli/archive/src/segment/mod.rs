@@ -135,7 +135,13 @@ impl ArchivedOperation {
     /// Whether one of these erasures selects it. A hole has nothing to erase.
     pub(crate) fn is_selected_by(&self, mask: &ErasureMask) -> bool {
         let time = self.log_time().unwrap_or_default();
-        !self.is_hole() && mask.selects_at(OperationIndex(self.position.index), self.subject(), time)
+        !self.is_hole()
+            && mask.selects_operation(
+                OperationIndex(self.position.index),
+                self.subject(),
+                time,
+                &self.data,
+            )
     }
 
     /// The rules and cutoffs, if this is an `$expire` operation.

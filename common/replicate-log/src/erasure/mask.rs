@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::{ErasureSelection, RESERVED_PREFIX};
 use crate::LogOperation;
+use crate::schedule::{due_time_of, owning_subject};
 
 /// For each subject or prefix, the ranges in which it is erased.
 type ErasedRanges = BTreeMap<String, Vec<ErasedRange>>;
@@ -69,8 +71,20 @@ impl ErasureMask {
         self.selects_at(index, subject, UnixMicros(0))
     }
 
-    /// Whether it selects this operation, which has that time.
-    pub fn selects_at(&self, index: OperationIndex, subject: &str, time: UnixMicros) -> bool {
+    /// Whether it selects the operation with these parts. The setting of a schedule has to be old enough by its due time too.
+    pub fn selects_operation(
+        &self,
+        index: OperationIndex,
+        subject: &str,
+        time: UnixMicros,
+        data: &Bytes,
+    ) -> bool {
+        self.selects_at(index, subject, time)
+            && due_time_of(subject, time, data).is_none_or(|due| self.selects_at(index, subject, due))
+    }
+
+    fn selects_at(&self, index: OperationIndex, subject: &str, time: UnixMicros) -> bool {
+        let subject = owning_subject(subject);
         // An operation may have the highest time, and an erasure without a time still selects it.
         let time = time.min(UnixMicros(u64::MAX - 1));
         let beginnings = self
@@ -91,7 +105,8 @@ impl ErasureMask {
         for operation in operations.iter_mut().take_while(|it| it.index <= self.through) {
             let has_data = !operation.is_erased && !operation.is_hole();
             let time = operation.attributes.as_ref().map_or(UnixMicros(0), |it| it.time);
-            if has_data && self.selects_at(operation.index, operation.subject(), time) {
+            if has_data && self.selects_operation(operation.index, operation.subject(), time, &operation.data)
+            {
                 operation.erase();
                 has_changed = true;
             }

@@ -2,6 +2,7 @@
 //! *tombstones*. A tombstone has the data `erased` and the header `erased: true`, and keeps everything else, also the hashes.
 
 mod mask;
+mod schedules;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use thiserror::Error;
 
 use crate::LogOperation;
 use crate::expiry::ExpiryCutoffs;
+use crate::schedule::owning_subject;
 pub use mask::ErasureMask;
 pub use raftlog_application::ERASE_SUBJECT;
 
@@ -27,7 +29,7 @@ pub const TOMBSTONE_DATA: &[u8] = b"erased";
 /// A leader rejects further erasures while this many wait for their pass, because replicators keep them in memory.
 pub const PENDING_MAX: u64 = 10_000;
 
-/// No operation whose subject begins with this is ever erased.
+/// No operation whose subject begins with this is ever erased, except for those of schedules.
 const RESERVED_PREFIX: char = '$';
 
 /// The data of an `$erase` operation. It selects the operations from `from` to `through` that match a subject, a prefix or an index.
@@ -44,7 +46,7 @@ pub struct ErasureSelection {
     /// The last index of the range, which is before the erasure itself.
     pub through: u64,
     /// From feature level 6 on: only operations from before this Unix time in microseconds. It matters if the range ends with a hole, in
-    /// which the time has no index.
+    /// which the time has no index, and for settings of schedules, which also have to be due before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<u64>,
 }
@@ -137,8 +139,9 @@ impl ErasureSelection {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
 
-    /// Whether it selects the operations of this subject, as far as they are in its range.
+    /// Whether it selects the operations of this subject, as far as they are in its range. A schedule counts as its owning subject.
     pub fn matches_subject(&self, subject: &str) -> bool {
+        let subject = owning_subject(subject);
         self.subjects.contains(subject) || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
     }
 
@@ -146,13 +149,19 @@ impl ErasureSelection {
     pub fn overlaps_expired(&self, cutoffs: &ExpiryCutoffs) -> bool {
         let of_subjects = self.subjects.iter().map(|it| cutoffs.of_subject(it));
         let of_prefixes = self.prefixes.iter().map(|it| cutoffs.highest_overlapping(it));
-        of_subjects.chain(of_prefixes).any(|cutoff| cutoff.0 > 0)
+        let of_schedules = self
+            .schedule_prefixes()
+            .map(|it| cutoffs.highest_overlapping(&it));
+        of_subjects
+            .chain(of_prefixes)
+            .chain(of_schedules)
+            .any(|cutoff| cutoff.0 > 0)
     }
 
     /// Whether it selects this operation, provided that the operation is old enough.
     pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
         self.range().contains(&index)
-            && !subject.starts_with(RESERVED_PREFIX)
+            && !owning_subject(subject).starts_with(RESERVED_PREFIX)
             && (self.indexes.contains(&index.0) || self.matches_subject(subject))
     }
 

@@ -1,3 +1,5 @@
+use raftlog_time::UnixMicros;
+
 use super::*;
 
 fn request(subjects: &[&str], prefixes: &[&str], indexes: &[u64]) -> v1::EraseRequest {
@@ -56,6 +58,12 @@ fn mask_and_erasure_select_only_matches_in_the_range() {
         (3, "", false),
         (5, "", true),
         (5, "$tick", false),
+        (3, "$schedule/c/7#n", true),
+        (3, "$schedule/c/7#x#n", false),
+        (3, "$schedule/c/70#n", false),
+        (3, "$schedule/ä/1#n", true),
+        (5, "$schedule/o#n", true),
+        (5, "$schedule-cursor", false),
     ] {
         assert_eq!(
             erasure.selects(OperationIndex(index), subject),
@@ -81,4 +89,30 @@ fn an_erasure_covers_only_earlier_operations() {
     assert_eq!(ErasureSelection::decode(OperationIndex(10), &data), Some(erasure));
     assert_eq!(ErasureSelection::decode(OperationIndex(9), &data), None);
     assert_eq!(ErasureSelection::decode(OperationIndex(10), TOMBSTONE_DATA), None);
+}
+
+#[test]
+fn a_time_spares_settings_that_are_due_after_it() {
+    let mut erasure = ErasureSelection::from_request(&request(&["a"], &[], &[])).unwrap();
+    erasure.before = Some(100);
+    let mask = ErasureMask::from_iter([&erasure]);
+    for (subject, time, data, expected) in [
+        ("$schedule/a#n", 50, "{\"after_micros\":49}\nx", true),
+        ("$schedule/a#n", 50, "{\"after_micros\":50}\nx", false),
+        ("$schedule/a#n", 100, "{\"at_micros\":1}\nx", false),
+        ("a", 50, "{\"after_micros\":50}\nx", true),
+    ] {
+        let is_selected =
+            mask.selects_operation(OperationIndex(1), subject, UnixMicros(time), &Bytes::from(data));
+        assert_eq!(is_selected, expected, "{subject} {data}");
+    }
+}
+
+#[test]
+fn expired_schedules_count_as_expired_operations_of_their_subject() {
+    let cutoffs = ExpiryCutoffs::from_iter([("$schedule/j/", OperationIndex(1))]);
+    for (subject, expected) in [("j/1", true), ("o/1", false)] {
+        let erasure = ErasureSelection::from_request(&request(&[subject], &[], &[])).unwrap();
+        assert_eq!(erasure.overlaps_expired(&cutoffs), expected);
+    }
 }

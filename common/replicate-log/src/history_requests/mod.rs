@@ -18,7 +18,10 @@ use raftlog_time::UnixMicros;
 
 pub use copy::CopyOperationsRequest;
 pub use cutoffs::MemberCutoffsRequest;
-pub use erasure::{ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest};
+pub use erasure::{
+    ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest, ErasureRangeResponse,
+    LateFiringsRequest, LateFiringsResponse,
+};
 pub use schedules::{SCHEDULE_OUTCOMES_MAX, ScheduleOutcomesRequest};
 pub use search::{
     FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
@@ -53,6 +56,8 @@ pub enum AnyHistoryRequest {
     CopyOperations(CopyOperationsRequest),
     /// Finds the range of a new erasure.
     ErasureRange(ErasureRangeRequest),
+    /// Finds the operations that erased schedules have fired.
+    LateFirings(LateFiringsRequest),
     /// Reports the progress of an erasure.
     ErasureProgress(ErasureProgressRequest),
     /// Reports the cutoffs of expiry.
@@ -84,6 +89,7 @@ impl AnyHistoryRequest {
                 Self::ScheduleOutcomes(ScheduleOutcomesRequest::decode(operations)?)
             }
             Wanted::ErasureRange(erasure) => Self::ErasureRange(ErasureRangeRequest { erasure }),
+            Wanted::FiredBeforeErasure(_) => Self::LateFirings(LateFiringsRequest { from, erasure: to }),
             Wanted::Erasure(erasure) => Self::ErasureProgress(ErasureProgressRequest { erasure, commit: to }),
         })
     }

@@ -91,7 +91,18 @@ fn messages_keep_their_released_bytes() {
         erasure: v1::EraseRequest::default(),
     };
     check_request(&erase, AnyHistoryRequest::ErasureRange, b"\x4a\x00");
-    check_response(&erase, v1::EraseResponse::default(), b"\x2a\x00");
+    check_response(&erase, ErasureRangeResponse::default(), b"\x2a\x00");
+
+    let late = LateFiringsRequest {
+        from: OperationIndex(2),
+        erasure: TO,
+    };
+    check_request(&late, AnyHistoryRequest::LateFirings, b"\x08\x02\x10\x09\x60\x01");
+    let response = LateFiringsResponse {
+        fired: vec![4],
+        through: THROUGH,
+    };
+    check_response(&late, response, b"\x08\x05\x42\x01\x04");
 
     let progress = ErasureProgressRequest {
         erasure: v1::GetErasureRequest::default(),

@@ -15,5 +15,5 @@ pub use raftlog_proto::schedule::{
     InvalidScheduleSubject, SCHEDULE_AHEAD_MAX, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, SCHEDULES_SUPPORTED,
     ScheduleSubject, ScheduleTime, owning_subject,
 };
-pub use record::{CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting};
+pub use record::{CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting, due_time_of};
 pub use request::{CheckedScheduleOperation, InvalidSchedule, stored_operation};

@@ -9,7 +9,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidSchedule, ScheduleTime};
+use super::{InvalidSchedule, SCHEDULE_PREFIX, ScheduleTime};
 use crate::LogOperation;
 
 /// The subject of an operation that only stores a [`ScheduleCursor`].
@@ -124,6 +124,14 @@ impl ScheduleRecord {
         Self::parse(data).ok()
     }
 
+    /// The index of the setting, if this is the marker of a firing.
+    pub fn fired_setting(&self) -> Option<OperationIndex> {
+        match self {
+            Self::Fired { setting, .. } => Some(*setting),
+            Self::Setting(_) | Self::Cancelled | Self::Failed { .. } => None,
+        }
+    }
+
     pub(super) fn parse(data: &Bytes) -> Result<Self, InvalidSchedule> {
         let (line, data) = ScheduleRecordLine::decode(data).ok_or(InvalidSchedule::Malformed)?;
         let cursor = line.cursor.map(ScheduleCursor::from_numbers);
@@ -201,6 +209,17 @@ impl ScheduleSetting {
     pub fn due_time(&self, operation_time: UnixMicros) -> UnixMicros {
         UnixMicros(self.time.due_micros(operation_time.0))
     }
+}
+
+/// The due time of an operation with these parts, if it is a setting.
+pub fn due_time_of(subject: &str, time: UnixMicros, data: &Bytes) -> Option<UnixMicros> {
+    if !subject.starts_with(SCHEDULE_PREFIX) {
+        return None;
+    }
+    let ScheduleRecord::Setting(setting) = ScheduleRecord::decode(data)? else {
+        return None;
+    };
+    Some(setting.due_time(time))
 }
 
 impl ScheduleKey {

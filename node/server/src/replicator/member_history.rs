@@ -137,9 +137,11 @@ impl HistoryRequestRouter {
         let member_id = self.core.published().member_id.get();
         let decoded = question.clone().and_then(AnyHistoryRequest::decode);
         let response_max = match decoded {
-            Some(AnyHistoryRequest::CopyOperations(_) | AnyHistoryRequest::ErasureRange(_)) => {
-                COPY_RESPONSE_TIMEOUT
-            }
+            Some(
+                AnyHistoryRequest::CopyOperations(_)
+                | AnyHistoryRequest::ErasureRange(_)
+                | AnyHistoryRequest::LateFirings(_),
+            ) => COPY_RESPONSE_TIMEOUT,
             _ => RESPONSE_TIMEOUT,
         };
         let mut request = Request::new(v1::ReadOwnHistoryRequest { member_id, question });

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use raftlog_client::{Client, Error, OperationLog, Options, Selection};
 use raftlog_proto::FILTERS_MAX;
-use raftlog_proto::v1::{Consumer, ConsumerFilter, ConsumerOrder, ListQueuesRequest, LoggedOperation};
+use raftlog_proto::v1::{
+    Consumer, ConsumerFilter, ConsumerOrder, EraseResponse, ListQueuesRequest, LoggedOperation,
+};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
+use raftlog_replicate_log::schedule::owning_subject;
 use serde::Serialize;
 
 use crate::{
@@ -20,6 +23,23 @@ use crate::{
 
 /// No more subjects are counted, since each takes memory.
 const SUBJECTS_MAX: u64 = 1_000_000;
+
+/// Whether the log may have schedules. Only then are they read, because an old server may deny that to the reader of their subjects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SchedulesInLog {
+    Absent,
+    Possible,
+}
+
+impl SchedulesInLog {
+    pub(super) fn of(range: &EraseResponse) -> Self {
+        if range.has_schedules {
+            Self::Possible
+        } else {
+            Self::Absent
+        }
+    }
+}
 
 #[derive(Default, Serialize)]
 pub(super) struct ErasureMatches {
@@ -36,13 +56,14 @@ pub(super) struct ErasureMatches {
 }
 
 impl ErasureMatches {
-    /// Reads the selected operations, and counts those whose index passes the filter. An erasure from index 0 is known to have none.
+    /// Reads the selected operations, and counts those that pass the filter. An erasure from index 0 is known to have none.
     pub(super) async fn count(
         common: &CommandContext,
         client: &Client,
         erasure: &ErasureSelection,
+        schedules: SchedulesInLog,
         timeout: Duration,
-        filter: impl Fn(u64) -> bool,
+        filter: impl Fn(&LoggedOperation) -> bool,
     ) -> Result<Self, CliError> {
         if erasure.from == 0 {
             return Ok(Self::default());
@@ -54,8 +75,8 @@ impl ErasureMatches {
                 .backlogs
                 .push(ConsumerBacklog::of(client, consumer).await?);
         }
-        visit(common, erasure, timeout, |operation| {
-            if filter(operation.index) {
+        visit(common, erasure, schedules, timeout, |operation| {
+            if filter(operation) {
                 counter.add(operation);
             }
         })
@@ -78,6 +99,7 @@ fn check_permission(common: &CommandContext) -> Result<(), CliError> {
 pub(super) async fn visit(
     common: &CommandContext,
     erasure: &ErasureSelection,
+    schedules: SchedulesInLog,
     timeout: Duration,
     mut visitor: impl FnMut(&LoggedOperation),
 ) -> Result<u64, CliError> {
@@ -92,9 +114,9 @@ pub(super) async fn visit(
     )?;
     let mut visited = ErasureMask::default();
     let mut first = erasure.from;
-    for mut part in parts(erasure) {
+    for mut part in parts(erasure, schedules) {
         part.from = part.from.max(first);
-        while let Err(error) = Box::pin(visit_part(&log, &part, &visited, &mut visitor)).await {
+        while let Err(error) = Box::pin(visit_part(&log, &part, schedules, &visited, &mut visitor)).await {
             match error {
                 Error::NoLongerHeld { first_index, .. } if first_index > part.from => first = first_index,
                 error => return Err(error.into()),
@@ -110,6 +132,7 @@ pub(super) async fn visit(
 async fn visit_part(
     log: &OperationLog,
     part: &ErasureSelection,
+    schedules: SchedulesInLog,
     visited: &ErasureMask,
     visitor: &mut impl FnMut(&LoggedOperation),
 ) -> Result<(), Error> {
@@ -122,6 +145,10 @@ async fn visit_part(
         .skip_expired(true);
     let selection = part.subjects.iter().fold(selection, Selection::subject);
     let selection = part.prefixes.iter().fold(selection, Selection::prefix);
+    let selection = match schedules {
+        SchedulesInLog::Absent => selection,
+        SchedulesInLog::Possible => part.schedule_prefixes().fold(selection, Selection::prefix),
+    };
     let exclusion = progress_bar("counting {exclusion:40} index {pos} of {len}", part.through);
     let mut read = log.read_selected(selection);
     while let Some(batch) = read.next().await? {
@@ -138,20 +165,25 @@ async fn visit_part(
 }
 
 /// Splits an erasure into parts that one read can find.
-fn parts(erasure: &ErasureSelection) -> Vec<ErasureSelection> {
+fn parts(erasure: &ErasureSelection, schedules: SchedulesInLog) -> Vec<ErasureSelection> {
+    let entries_max = match schedules {
+        SchedulesInLog::Absent => FILTERS_MAX,
+        // Each entry needs a second one for its schedules.
+        SchedulesInLog::Possible => FILTERS_MAX / 2,
+    };
     let empty = ErasureSelection {
         from: erasure.from,
         through: erasure.through,
         ..ErasureSelection::default()
     };
     let mut parts = Vec::new();
-    for subjects in Vec::from_iter(erasure.subjects.clone()).chunks(FILTERS_MAX) {
+    for subjects in Vec::from_iter(erasure.subjects.clone()).chunks(entries_max) {
         parts.push(ErasureSelection {
             subjects: subjects.iter().cloned().collect(),
             ..empty.clone()
         });
     }
-    for prefixes in Vec::from_iter(erasure.prefixes.clone()).chunks(FILTERS_MAX) {
+    for prefixes in Vec::from_iter(erasure.prefixes.clone()).chunks(entries_max) {
         parts.push(ErasureSelection {
             prefixes: prefixes.iter().cloned().collect(),
             ..empty.clone()
@@ -190,7 +222,10 @@ impl ErasureMatchCounter {
         matches.last_index = matches.last_index.max(operation.index);
         matches.last_time_micros = matches.last_time_micros.max(operation.time_micros);
         if !operation.subject.is_empty() && matches.subjects < SUBJECTS_MAX {
-            let hash = self.subject_hashes.hasher().hash_one(&operation.subject);
+            let hash = self
+                .subject_hashes
+                .hasher()
+                .hash_one(owning_subject(&operation.subject));
             matches.subjects += u64::from(self.subject_hashes.insert(hash));
         }
         for backlog in self.backlogs.iter().filter(|backlog| backlog.has(operation)) {

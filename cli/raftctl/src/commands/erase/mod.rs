@@ -28,7 +28,7 @@ use crate::{
     },
 };
 use archive::ArchiveErasureChecker;
-use matches::ErasureMatches;
+use matches::{ErasureMatches, SchedulesInLog};
 use plan::ErasurePlan;
 use status::{DataCopyErasureState, ErasureStatusView};
 
@@ -159,8 +159,10 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
     let archive = ArchiveErasureChecker::open(common, arguments).await?;
     let plan = ErasurePlan::new(common, &client, arguments, erasure).await?;
     let erasure = plan.span.clone();
-    let counting = ErasureMatches::count(common, &client, &erasure, arguments.call_timeout(), |index| {
-        plan.erases(index)
+    let schedules = SchedulesInLog::of(&range);
+    let timeout = arguments.call_timeout();
+    let counting = ErasureMatches::count(common, &client, &erasure, schedules, timeout, |operation| {
+        plan.erases(operation)
     });
     let matches = match counting.await {
         Ok(matches) => Some(matches),

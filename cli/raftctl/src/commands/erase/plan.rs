@@ -6,8 +6,11 @@ use raftlog_client::Client;
 use raftlog_proto::ERASURE_ENTRIES_MAX;
 use raftlog_proto::v1::{EraseRequest, LoggedOperation};
 use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::schedule::due_time_of;
+use raftlog_time::UnixMicros;
 
-use super::{EraseArgs, matches};
+use super::EraseArgs;
+use super::matches::{self, SchedulesInLog};
 use crate::{
     cluster::archives::print_warning,
     operation::original_time,
@@ -62,7 +65,8 @@ impl ErasableImportedOperations {
         };
         let mut first_kept = u64::MAX;
         let mut last_old = 0;
-        let counting = matches::visit(common, &later, arguments.call_timeout(), |operation| {
+        let schedules = SchedulesInLog::of(&whole);
+        let counting = matches::visit(common, &later, schedules, arguments.call_timeout(), |operation| {
             if is_old(operation) {
                 found.operations += 1;
                 last_old = last_old.max(operation.index);
@@ -81,14 +85,14 @@ impl ErasableImportedOperations {
                 "the original-time of expired operations is not checked, so the archive may keep old imports: find them with 'raftctl archive read --from URL', and erase them by index",
             );
         }
-        if counting.await? > later.from || whole.covers_expired {
-            // The archive may have operations that the members lack, and that have to stay.
+        if counting.await? > later.from || whole.covers_expired || whole.has_schedules {
+            // The archive may have operations that the members lack, and that have to stay. So do schedules that are not due.
             first_kept = 0;
         }
         if found.operations > 0 {
             // Operations are not visited in the order of the log, so only now is the first that has to stay known.
             later.through = last_old;
-            matches::visit(common, &later, arguments.call_timeout(), |operation| {
+            matches::visit(common, &later, schedules, arguments.call_timeout(), |operation| {
                 if is_old(operation) {
                     found.select(operation.index, first_kept);
                 }
@@ -174,10 +178,20 @@ impl ErasurePlan {
         })
     }
 
-    /// Whether it erases the operation with this index, if `span` selects that.
-    pub(super) fn erases(&self, index: u64) -> bool {
-        self.range.as_ref().is_some_and(|range| index <= range.through)
-            || self.imports.indexes.contains(&index)
+    /// Whether it erases this operation, if `span` selects it.
+    pub(super) fn erases(&self, operation: &LoggedOperation) -> bool {
+        let due = due_time_of(
+            &operation.subject,
+            UnixMicros(operation.time_micros),
+            &operation.data,
+        );
+        let is_in_range = self.range.as_ref().is_some_and(|range| {
+            let is_spared = due
+                .zip(range.before_micros)
+                .is_some_and(|(due, before)| due.0 >= before);
+            operation.index <= range.through && !is_spared
+        });
+        is_in_range || self.imports.indexes.contains(&operation.index)
     }
 
     /// Appends the erasures, and returns the index of the last.

@@ -38,7 +38,7 @@ impl OperationReader {
     pub async fn search_chunks(&self, search: &ErasureChunkSearch) -> BTreeSet<ChunkRange> {
         let mut found = BTreeSet::new();
         for erasure in &search.erasures {
-            let filter = SubjectFilter::of_erasure(erasure);
+            let filter = SubjectFilter::of_erasure_with_schedules(erasure);
             let (from, through) = erasure.range().into_inner();
             // No subject matches from the current chunk up to just before this operation.
             let mut candidate = OperationIndex(0);
@@ -58,7 +58,7 @@ impl OperationReader {
     }
 
     /// The first operation of a range that may match; `OperationIndex::MAX` if none does.
-    async fn first_candidate(
+    pub(super) async fn first_candidate(
         &self,
         filter: &SubjectFilter,
         mut next: OperationIndex,

@@ -27,6 +27,7 @@ mod list_schedules;
 mod load;
 mod picked;
 mod preencoded;
+mod schedule_removal;
 mod search;
 mod since;
 mod token;

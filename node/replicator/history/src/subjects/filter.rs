@@ -106,6 +106,22 @@ impl SubjectFilter {
             .then(|| Self::of(erasure.subjects.iter(), erasure.prefixes.iter()))
     }
 
+    /// Like [`SubjectFilter::of_erasure`], and also at least the schedules of those subjects.
+    pub(crate) fn of_erasure_with_schedules(erasure: &ErasureSelection) -> Option<Self> {
+        let of_schedules: Vec<_> = erasure.schedule_prefixes().collect();
+        erasure.has_subjects_or_prefixes().then(|| {
+            Self::of(
+                erasure.subjects.iter(),
+                erasure.prefixes.iter().chain(&of_schedules),
+            )
+        })
+    }
+
+    /// Any number of prefixes, which are not checked; `None` if there are none.
+    pub(crate) fn of_prefixes(prefixes: &[String]) -> Option<Self> {
+        (!prefixes.is_empty()).then(|| Self::of(std::iter::empty(), prefixes.iter()))
+    }
+
     fn of<'a>(
         subjects: impl Iterator<Item = &'a String>,
         prefixes: impl Iterator<Item = &'a String>,

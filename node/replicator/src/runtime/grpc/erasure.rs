@@ -8,7 +8,10 @@ use raftlog_history::committed::{CommittedLog, LogReadError};
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
-use raftlog_replicate_log::history_requests::{ErasureProgressRequest, ErasureProgressResponse};
+use raftlog_replicate_log::history_requests::{
+    ErasureProgressRequest, ErasureProgressResponse, ErasureRangeResponse, LateFiringsRequest,
+    LateFiringsResponse,
+};
 use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
 use tonic::Status;
@@ -21,7 +24,7 @@ use crate::runtime::handle::ReplicatorCoreRequest;
 pub(super) async fn range(
     request: &v1::EraseRequest,
     shared: &ReplicatorGrpcState,
-) -> Result<v1::EraseResponse, Status> {
+) -> Result<ErasureRangeResponse, Status> {
     let mut erasure =
         ErasureSelection::from_request(request).map_err(|why| wire::invalid(&why.to_string()))?;
     await_commit(request.through, shared).await?;
@@ -29,7 +32,16 @@ pub(super) async fn range(
         .reader
         .narrow(&mut erasure, request.before_micros.map(UnixMicros))
         .await?;
-    Ok(v1::EraseResponse {
+    let has_schedules = shared
+        .reader
+        .may_have_schedules("", OperationIndex(request.through))
+        .await;
+    let mut settings = Vec::new();
+    if has_schedules {
+        erasure.before = request.before_micros;
+        settings.extend(Box::pin(shared.reader.include_schedules(&mut erasure)).await?);
+    }
+    let range = v1::EraseResponse {
         index: 0,
         first_index: if erasure.range().is_empty() {
             0
@@ -38,7 +50,21 @@ pub(super) async fn range(
         },
         through: erasure.through,
         covers_expired,
-    })
+        has_schedules,
+    };
+    Ok(ErasureRangeResponse { range, settings })
+}
+
+/// The next operations that the schedules of an erasure have fired after its range.
+pub(super) async fn late_firings(
+    request: LateFiringsRequest,
+    shared: &ReplicatorGrpcState,
+) -> Result<LateFiringsResponse, Status> {
+    await_commit(request.erasure.0, shared).await?;
+    let operation = CommittedLog::look_up(&shared.handle, request.erasure).await?;
+    let erasure = operation.as_ref().and_then(ErasureSelection::of);
+    let erasure = erasure.ok_or_else(|| wire::invalid("to_index has to be the index of an erasure"))?;
+    Ok(Box::pin(shared.reader.late_firings(&erasure, request)).await?)
 }
 
 pub(super) async fn await_commit(index: u64, shared: &ReplicatorGrpcState) -> Result<(), Status> {

@@ -28,7 +28,7 @@ use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{
     AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
-    MemberCutoffsRequest, ScheduleOutcomesRequest,
+    LateFiringsRequest, MemberCutoffsRequest, ScheduleOutcomesRequest,
 };
 use raftlog_replicate_log::relayed::{
     AFFORDABLE_POOL_SIZE, BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED,
@@ -279,6 +279,10 @@ impl Replicator for ReplicatorService {
             AnyHistoryRequest::ErasureRange(request) => {
                 let range = erasure::range(&request.erasure, &self.shared).await?;
                 Some(history_response::<ErasureRangeRequest>(range))
+            }
+            AnyHistoryRequest::LateFirings(request) => {
+                let found = erasure::late_firings(request, &self.shared).await?;
+                Some(history_response::<LateFiringsRequest>(found))
             }
             AnyHistoryRequest::ErasureProgress(request) => {
                 let progress = erasure::progress(request, &self.shared).await?;

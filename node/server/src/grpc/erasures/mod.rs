@@ -2,6 +2,7 @@
 //! then carries it out by itself.
 
 mod preconditions;
+mod schedules;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub(crate) struct ErasureService {
     operations: OperationsService,
     history: Arc<HistoryRequestRouter>,
     replicator_calls: Arc<Semaphore>,
+    /// These searches may outlive their calls, and must not block `GetErasure`.
+    firing_searches: Arc<Semaphore>,
 }
 
 #[tonic::async_trait]
@@ -65,6 +68,7 @@ impl ErasureService {
             operations,
             history,
             replicator_calls: Arc::new(Semaphore::new(REPLICATOR_CALLS_MAX)),
+            firing_searches: Arc::new(Semaphore::new(REPLICATOR_CALLS_MAX)),
         }
     }
 
@@ -188,7 +192,8 @@ impl ErasureService {
         preconditions::check_cluster(&*self.operations.core.status().await)?;
         let is_dry_run = request.dry_run;
         let request = ErasureRangeRequest { erasure: request };
-        let mut response = self.history.call_own_replicator(&request).await?;
+        let found = self.history.call_own_replicator(&request).await?;
+        let mut response = found.range;
         drop(slot);
         if !is_dry_run {
             if response.covers_expired
@@ -201,7 +206,12 @@ impl ErasureService {
                 0 => response.through + 1,
                 first => first,
             };
-            response.index = self.append(&erasure, origin).await?.0;
+            erasure.indexes.extend(found.settings);
+            response.index = if response.has_schedules {
+                self.append_with_late_firings(erasure, origin).await?.0
+            } else {
+                self.append(&erasure, origin).await?.0
+            };
         }
         Ok(response)
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use itertools::Itertools as _;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::schedule::owning_subject;
 use raftlog_time::MonotonicTime;
 
 use crate::consumer::Consumer;
@@ -117,6 +118,12 @@ impl<'a> ConsumerErasureHandler<'a> {
         if has_only_subjects(erasure) {
             let rows = erasure.subjects.iter().filter_map(|it| queues.dormant.get(it));
             subjects.extend(rows.map(|row| Arc::from(row.subject())));
+            for prefix in erasure.schedule_prefixes() {
+                if filter::within(&self.settings.filter, &prefix).is_some() {
+                    let rows = queues.dormant.with_prefix(&prefix, OperationIndex::MAX);
+                    subjects.extend(rows.map(|row| Arc::from(row.subject())));
+                }
+            }
         } else {
             subjects
                 .extend(queues.select_dormant(|row| may_concern(erasure, row.subject(), row.next, row.last)));
@@ -170,7 +177,8 @@ impl<'a> ConsumerErasureHandler<'a> {
             let is_named = match order {
                 // An error may also quote operations of its subject that are done.
                 DeliveryOrder::Subject => {
-                    erasure.subjects.contains(subject) || is_in_range && erasure.matches_subject(subject)
+                    erasure.subjects.contains(owning_subject(subject))
+                        || is_in_range && erasure.matches_subject(subject)
                 }
                 DeliveryOrder::Log => is_in_range && concerns_filter,
             };
@@ -249,7 +257,11 @@ impl<'a> ConsumerErasureHandler<'a> {
         let own = &self.settings.filter;
         let mut own_texts = own.subjects.iter().chain(&own.prefixes);
         let mut texts = erasure.subjects.iter().chain(&erasure.prefixes);
-        texts.any(|text| filter::matches(own, text)) || own_texts.any(|text| erasure.matches_subject(text))
+        texts.any(|text| filter::matches(own, text))
+            || own_texts.any(|text| erasure.matches_subject(text))
+            || erasure
+                .schedule_prefixes()
+                .any(|prefix| filter::within(own, &prefix).is_some())
     }
 
     /// Drops what the workers with erased data have reported since the last poll.

@@ -55,6 +55,10 @@ impl<'a> UnfinishedOperationsView<'a> {
     }
 
     pub(crate) fn present_bound(&self, prefix: &str) -> OperationIndex {
+        // Dormant rows have no index for the prefixes of schedules, which few consumers select.
+        if filter::within(&self.settings.filter, prefix).is_none() {
+            return OperationIndex::MAX;
+        }
         let dormant = &self.backlog.queues.dormant;
         let oldest = dormant
             .with_prefix(self.settings.queue_of(prefix), OperationIndex::MAX)

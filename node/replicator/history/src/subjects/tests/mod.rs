@@ -2,6 +2,7 @@
 
 mod expired_reads;
 mod format;
+mod late_firings;
 mod lifetimes;
 mod list;
 mod loads;
