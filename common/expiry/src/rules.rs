@@ -88,6 +88,15 @@ impl ExpiryRule {
         })
     }
 
+    /// The same ages for the subjects that begin with `namespace` and then with the prefix. The result is not checked, and must not be stored.
+    #[must_use]
+    pub fn within(&self, namespace: &str) -> Self {
+        Self {
+            prefix: format!("{namespace}{}", self.prefix),
+            ..*self
+        }
+    }
+
     /// The rule applies to the subjects that begin with this.
     pub fn prefix(&self) -> &str {
         &self.prefix

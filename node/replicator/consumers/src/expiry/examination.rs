@@ -8,7 +8,8 @@ use std::time::Duration;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::expiry::{ExpiryReviewRequest, ExpiryRule};
+use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest, ExpiryRule};
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use raftlog_time::UnixMicros;
 
 use super::query::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
@@ -56,6 +57,10 @@ pub(super) struct ExpiryOutlook {
 /// The operations that the query in progress is about.
 #[derive(Debug)]
 enum ExaminationStage {
+    /// The kept operations of this prefix, which has that cutoff. Only the examination of its schedules has this stage and the next.
+    Owners(String, OperationIndex),
+    /// The schedules that are not pending.
+    FinishedSchedules,
     /// The operations that all consumers have finished.
     Finished,
     /// The first that a consumer may still need.
@@ -74,6 +79,10 @@ pub(super) struct RuleExamination {
     request: Arc<ExpiryReviewRequest>,
     schedule: CutoffSchedule,
     stage: ExaminationStage,
+    /// The cutoff does not pass this index.
+    through: OperationIndex,
+    /// The schedules of the prefix need an examination too.
+    pub(super) has_schedules: bool,
     pub(super) advance: CutoffAdvance,
     pub(super) outlook: ExpiryOutlook,
 }
@@ -96,14 +105,15 @@ impl CutoffAdvance {
 }
 
 impl RuleExamination {
-    /// Also returns the first query.
+    /// Also returns the first query. The examination of schedules must only begin if their cutoff may move.
     pub(super) fn begin(
         rule: &ExpiryRule,
-        cutoff: OperationIndex,
+        cutoffs: &ExpiryCutoffs,
         schedule: CutoffSchedule,
         request: &Arc<ExpiryReviewRequest>,
         consumers: &ConsumersByName,
     ) -> (Self, ExpiryQuery) {
+        let cutoff = cutoffs.of_subject(rule.prefix());
         let bounds = consumers.iter().map(|(name, consumer)| {
             (
                 Arc::clone(name),
@@ -115,6 +125,8 @@ impl RuleExamination {
             request: Arc::clone(request),
             schedule,
             stage: ExaminationStage::Finished,
+            through: request.commit,
+            has_schedules: false,
             advance: CutoffAdvance {
                 prefix: rule.prefix().to_owned(),
                 cutoff,
@@ -127,12 +139,10 @@ impl RuleExamination {
                 ..ExpiryOutlook::default()
             },
         };
-        let query = if examination.may_move() {
-            examination.span(
-                cutoff,
-                examination.finished_through(),
-                earlier(request.time, rule.after()),
-            )
+        let query = if let Some(owners) = rule.prefix().strip_prefix(SCHEDULE_PREFIX) {
+            examination.query_owners(owners, cutoffs.of_subject(owners))
+        } else if examination.may_move() {
+            examination.query_finished()
         } else if schedule.acts_at <= request.time {
             examination.query_held()
         } else {
@@ -147,10 +157,23 @@ impl RuleExamination {
         result: ExpiryQueryResult,
         consumers: &ConsumersByName,
     ) -> Option<ExpiryQuery> {
+        if let ExpiryQueryResult::Span(span) = &result {
+            self.has_schedules |= span.has_schedules && !self.rule.prefix().starts_with(SCHEDULE_PREFIX);
+        }
         match (
             std::mem::replace(&mut self.stage, ExaminationStage::Upcoming),
             result,
         ) {
+            (ExaminationStage::Owners(prefix, cutoff), ExpiryQueryResult::Span(span)) => {
+                if span.first.is_some() {
+                    self.through = self.through.min(cutoff);
+                }
+                Some(self.query_finished_schedules(prefix))
+            }
+            (ExaminationStage::FinishedSchedules, ExpiryQueryResult::FinishedThrough(index)) => {
+                self.through = self.through.min(index);
+                Some(self.query_finished())
+            }
             (ExaminationStage::Finished, ExpiryQueryResult::Span(span)) => {
                 self.expire(span, self.rule.after());
                 Some(self.query_held())
@@ -192,7 +215,7 @@ impl RuleExamination {
 
     fn finished_through(&self) -> OperationIndex {
         let bounds = self.advance.bounds.values().map(|bounds| bounds.lower());
-        bounds.fold(self.request.commit, Ord::min)
+        bounds.fold(self.through, Ord::min)
     }
 
     fn has_reached(&self, operation: TimedOperationIndex, age: Duration) -> bool {
@@ -220,10 +243,39 @@ impl RuleExamination {
         Some(())
     }
 
+    fn query_owners(&mut self, prefix: &str, cutoff: OperationIndex) -> ExpiryQuery {
+        self.stage = ExaminationStage::Owners(prefix.to_owned(), cutoff);
+        ExpiryQuery::Span {
+            prefix: prefix.to_owned(),
+            after: cutoff,
+            through: self.through,
+            old_through: UnixMicros(0),
+        }
+    }
+
+    fn query_finished_schedules(&mut self, prefix: String) -> ExpiryQuery {
+        self.stage = ExaminationStage::FinishedSchedules;
+        ExpiryQuery::FinishedSchedules {
+            prefix,
+            after: self.advance.cutoff,
+            through: self.through,
+            old_through: earlier(self.request.time, self.rule.after()),
+        }
+    }
+
+    fn query_finished(&mut self) -> ExpiryQuery {
+        self.stage = ExaminationStage::Finished;
+        self.span(
+            self.advance.cutoff,
+            self.finished_through(),
+            earlier(self.request.time, self.rule.after()),
+        )
+    }
+
     fn query_held(&mut self) -> ExpiryQuery {
         self.stage = ExaminationStage::Held;
         let after = self.advance.cutoff.max(self.finished_through());
-        self.span(after, self.request.commit, UnixMicros(0))
+        self.span(after, self.through, UnixMicros(0))
     }
 
     fn held_found(&mut self, first: Option<TimedOperationIndex>) -> ExpiryQuery {
@@ -236,11 +288,7 @@ impl RuleExamination {
             .filter(|age| self.may_move() && self.has_reached(held, *age))
         {
             self.stage = ExaminationStage::Overdue;
-            return self.span(
-                self.advance.cutoff,
-                self.request.commit,
-                earlier(self.request.time, age),
-            );
+            return self.span(self.advance.cutoff, self.through, earlier(self.request.time, age));
         }
         let slowest = self
             .advance
@@ -278,7 +326,7 @@ impl RuleExamination {
         self.stage = ExaminationStage::Upcoming;
         self.span(
             self.advance.cutoff,
-            self.request.commit,
+            self.through,
             earlier(self.outlook.next_time, self.rule.after()),
         )
     }

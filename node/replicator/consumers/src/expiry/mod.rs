@@ -3,6 +3,10 @@
 //! The node asks for a **review** at intervals, and gives its rules and the log time. The `planner` announces changed rules, and runs an
 //! `examination` of each rule that is due. The result may be a **proposal**: the next `$expire` operation, which takes the place of a
 //! checkpoint. So each command is either committed before the proposal is checked, or checked against the proposal.
+//!
+//! A rule for `jobs/` has a second cutoff for `$schedule/jobs/`, with an examination of its own. It passes no pending schedule. Nor does it
+//! pass the first cutoff while any job is kept, because the handler of a job may set its schedule again, on the condition that nobody has
+//! cancelled it since.
 
 mod examination;
 mod planner;

@@ -10,6 +10,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::{
     CUTOFFS_MAX, ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule,
 };
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::examination::{ConsumersByName, CutoffAdvance, CutoffSchedule, ExpiryOutlook, RuleExamination};
@@ -277,11 +278,7 @@ impl ExpiryPlanner {
         consumers: &ConsumersByName,
         context: &mut ConsumerContext,
     ) {
-        let is_due = |rule: &&ExpiryRule| {
-            self.progress
-                .get(rule.prefix())
-                .is_none_or(|progress| progress.rests_until <= request.time)
-        };
+        let is_due = |rule: &&ExpiryRule| self.has_rested(rule, request.time);
         let rules = request.rules.iter().filter(is_due).cloned().collect();
         let review = ExpiryReview {
             request,
@@ -289,6 +286,12 @@ impl ExpiryPlanner {
             advances: Vec::new(),
         };
         self.continue_review(now, review, consumers, context);
+    }
+
+    fn has_rested(&self, rule: &ExpiryRule, time: UnixMicros) -> bool {
+        self.progress
+            .get(rule.prefix())
+            .is_none_or(|progress| progress.rests_until <= time)
     }
 
     /// Begins the next examination, or else responds to the node.
@@ -301,9 +304,8 @@ impl ExpiryPlanner {
     ) {
         while let Some(rule) = review.rules.pop() {
             if let Some(schedule) = self.schedule(&rule, &review.request) {
-                let cutoff = self.record.cutoffs.of_subject(rule.prefix());
                 let (examination, query) =
-                    RuleExamination::begin(&rule, cutoff, schedule, &review.request, consumers);
+                    RuleExamination::begin(&rule, &self.record.cutoffs, schedule, &review.request, consumers);
                 begin_query(query, context);
                 self.phase = ExpiryPlannerPhase::Examining(review, Box::new(examination), now);
                 return;
@@ -323,6 +325,7 @@ impl ExpiryPlanner {
             rule,
             advance,
             outlook,
+            has_schedules,
             ..
         } = examination;
         if let Some(hold) = &outlook.hold {
@@ -340,6 +343,15 @@ impl ExpiryPlanner {
         if advance.operations > 0 {
             review.advances.push(advance);
         }
+        if has_schedules {
+            let of_schedules = rule.within(SCHEDULE_PREFIX);
+            let may_move = self
+                .schedule(&of_schedules, &review.request)
+                .is_some_and(|it| it.moves_at <= time);
+            if may_move && self.has_rested(&of_schedules, time) {
+                review.rules.push(of_schedules);
+            }
+        }
     }
 
     fn pace(&self, rule: &ExpiryRule) -> Duration {
@@ -352,10 +364,13 @@ impl ExpiryPlanner {
 
     /// When the grace period after the announcement of a rule ends; `None` if the log does not have this rule.
     fn grace_end(&self, rule: &ExpiryRule, request: &ExpiryReviewRequest) -> Option<UnixMicros> {
-        let announced = self
-            .record
-            .rule(rule.prefix())
-            .filter(|announced| announced.rule == *rule)?;
+        let announced = match rule.prefix().strip_prefix(SCHEDULE_PREFIX) {
+            Some(owners) => self
+                .record
+                .rule(owners)
+                .filter(|it| it.rule.within(SCHEDULE_PREFIX) == *rule)?,
+            None => self.record.rule(rule.prefix()).filter(|it| it.rule == *rule)?,
+        };
         plant!(RuleActsWithoutGrace, return Some(UnixMicros(0)));
         Some(UnixMicros(announced.announced_micros?) + request.grace)
     }
@@ -392,17 +407,50 @@ impl ExpiryPlanner {
         let mut prefixes: BTreeMap<_, _> = request
             .rules
             .iter()
-            .map(|rule| (rule.prefix(), self.status_of(rule, request)))
+            .map(|rule| (rule.prefix().to_owned(), self.status_of(rule, request)))
             .collect();
+        let of_schedules = request
+            .rules
+            .iter()
+            .filter_map(|rule| self.status_of_schedules(rule, &cutoffs));
+        prefixes.extend(of_schedules.map(|status| (status.prefix.clone(), status)));
         for (prefix, cutoff) in cutoffs.iter() {
             let retired = || v1::PrefixExpiry {
                 prefix: prefix.to_owned(),
                 state: PrefixExpiryState::Retired.into(),
                 ..Default::default()
             };
-            prefixes.entry(prefix).or_insert_with(retired).expired_through = cutoff.0;
+            prefixes
+                .entry(prefix.to_owned())
+                .or_insert_with(retired)
+                .expired_through = cutoff.0;
         }
-        prefixes.into_values().collect()
+        let mut prefixes: Vec<_> = prefixes.into_values().collect();
+        prefixes.sort_by_key(|status| status.prefix.starts_with(SCHEDULE_PREFIX));
+        prefixes
+    }
+
+    /// The second cutoff of a rule, once it has moved or was examined. Only the first reports a grace period, so that it is reported once.
+    fn status_of_schedules(&self, owners: &ExpiryRule, cutoffs: &ExpiryCutoffs) -> Option<v1::PrefixExpiry> {
+        let rule = owners.within(SCHEDULE_PREFIX);
+        let progress = self.progress.get(rule.prefix());
+        if progress.is_none() && cutoffs.get(rule.prefix()) == OperationIndex(0) {
+            return None;
+        }
+        let announced = self.record.rule(owners.prefix());
+        Some(v1::PrefixExpiry {
+            prefix: rule.prefix().to_owned(),
+            state: PrefixExpiryState::Active.into(),
+            rule: rule.to_string(),
+            after_milliseconds: milliseconds(rule.after()),
+            at_latest_milliseconds: rule.at_latest().map(milliseconds),
+            expired_operations: announced
+                .and_then(|it| it.expired_schedule_operations)
+                .unwrap_or(0),
+            hold: progress.and_then(|progress| progress.outlook.hold.clone()),
+            unfinished_operations: progress.map_or(0, |progress| progress.unfinished_operations),
+            ..Default::default()
+        })
     }
 
     fn status_of(&self, rule: &ExpiryRule, request: &ExpiryReviewRequest) -> v1::PrefixExpiry {

@@ -49,6 +49,18 @@ pub enum ExpiryQuery {
         /// The operations up to this time are *old*.
         old_through: UnixMicros,
     },
+    /// For the end of the old operations in a range, or else the index before the first pending schedule of a prefix among them. The result is
+    /// [`ExpiryQueryResult::FinishedThrough`].
+    FinishedSchedules {
+        /// The prefix of the rule, without `$schedule/`.
+        prefix: String,
+        /// The range begins after this index. It may be empty.
+        after: OperationIndex,
+        /// Its last index.
+        through: OperationIndex,
+        /// The operations up to this time are *old*.
+        old_through: UnixMicros,
+    },
     /// For the number of kept operations in each list of ranges, without tombstones. The result is [`ExpiryQueryResult::Counts`].
     Counts(Vec<Vec<SubjectFilteredLogRange>>),
 }
@@ -60,6 +72,8 @@ pub enum ExpiryQueryResult {
     Record(ExpiryRecord, UnixMicros),
     /// The operations of the prefix.
     Span(KeptOperationSpan),
+    /// No schedule of the prefix is pending up to this index.
+    FinishedThrough(OperationIndex),
     /// A number for each list.
     Counts(Vec<u64>),
     /// The log cannot be read now.
@@ -75,6 +89,8 @@ pub struct KeptOperationSpan {
     pub last_old: Option<TimedOperationIndex>,
     /// The number of those that are old.
     pub old_operations: u64,
+    /// The prefix may have kept operations of schedules, in the range or before it.
+    pub has_schedules: bool,
 }
 
 /// The index and the time of an operation.

@@ -24,6 +24,8 @@ pub(crate) struct ExpiryFixtureState {
     query: Option<(ExpiryQueryId, ExpiryQuery)>,
     status: Vec<v1::PrefixExpiry>,
     unfinished: u64,
+    /// The index of the first pending schedule.
+    pending: Option<u64>,
 }
 
 impl ExpiryFixtureState {
@@ -83,6 +85,13 @@ impl ConsumerFixture {
         self.expiry.record.cutoffs.highest().0
     }
 
+    /// Like [`Self::review`], but returns the cutoffs of `j/` and of its schedules.
+    fn review_both(&mut self, seconds: u32) -> [u64; 2] {
+        self.review(seconds);
+        self.review(seconds + 1);
+        ["j/", "$schedule/j/"].map(|prefix| self.expiry.record.cutoffs.get(prefix).0)
+    }
+
     fn expiry_result(&self, query: ExpiryQuery) -> ExpiryQueryResult {
         let kept = |from: OperationIndex, to: OperationIndex| {
             self.log
@@ -109,7 +118,12 @@ impl ConsumerFixture {
                     first: all.next(),
                     last_old: old.last().copied(),
                     old_operations: old.len() as u64,
+                    has_schedules: self.log.iter().any(|it| it.subject.starts_with("$schedule/")),
                 })
+            }
+            ExpiryQuery::FinishedSchedules { through, .. } => {
+                let before_pending = self.expiry.pending.map(|index| OperationIndex(index - 1));
+                ExpiryQueryResult::FinishedThrough(before_pending.unwrap_or(through))
             }
             ExpiryQuery::Counts(lists) => {
                 let count = |range: &SubjectFilteredLogRange| {
@@ -349,4 +363,30 @@ fn review_behind_a_backlog_continues_the_record_of_the_node() {
     fixture.run_expiry_queries();
     record.expire("j/", OperationIndex(2), 2);
     assert_eq!(fixture.expiry.record, record);
+}
+
+#[test]
+fn pending_schedule_holds_back_no_job_and_outlasts_the_second_age() {
+    let log = "$schedule/j/1#a $schedule/j/1#b j/1 $schedule/j/1#a";
+    let mut fixture = ConsumerFixture::with(log, starting(At::New(true))).expiring("j/=20s..40s");
+    fixture.expiry.pending = Some(2);
+    assert_eq!(fixture.review_both(10), [0, 0]);
+    assert_eq!(fixture.review_both(50), [3, 1]);
+    fixture.expiry.pending = None;
+    assert_eq!(fixture.review_both(60), [3, 4]);
+    let status = &fixture.expiry.status[1];
+    assert_eq!(
+        (&*status.prefix, status.state(), status.expired_operations),
+        ("$schedule/j/", PrefixExpiryState::Active, 3)
+    );
+}
+
+#[test]
+fn cutoff_of_schedules_stays_behind_that_of_jobs_while_one_is_unfinished() {
+    let log = "$schedule/j/1#a j/1 $schedule/j/2#a j/2 $schedule/j/2#a";
+    let mut fixture = ConsumerFixture::with(log, defaults()).expiring("j/=20s");
+    fixture.finish_all_but(&["j/2"]);
+    assert_eq!(fixture.review_both(30), [2, 1]);
+    assert_eq!(fixture.affected(fixture.drop_request(&[4])), 1);
+    assert_eq!(fixture.review_both(40), [4, 5]);
 }

@@ -70,7 +70,7 @@ impl ConsumerHistoryReader {
             } => {
                 let filter = ConsumerFilter {
                     subjects: Vec::new(),
-                    prefixes: vec![prefix],
+                    prefixes: vec![prefix.clone()],
                 };
                 let range = SubjectFilteredLogRange {
                     selection: SubjectSelection::Filter(Arc::new(filter)),
@@ -78,7 +78,25 @@ impl ConsumerHistoryReader {
                     to: through,
                 };
                 let range = self.own_part(range).await?;
-                self.span(range, old_through).await.map(ExpiryQueryResult::Span)
+                let mut span = self.span(range, old_through).await?;
+                span.has_schedules = self.reader.may_have_schedules(&prefix, through).await;
+                Ok(ExpiryQueryResult::Span(span))
+            }
+            ExpiryQuery::FinishedSchedules {
+                prefix,
+                after,
+                through,
+                old_through,
+            } => {
+                self.wait_until_committed(through).await?;
+                if through <= after {
+                    return Ok(ExpiryQueryResult::FinishedThrough(through));
+                }
+                let young_from = UnixMicros(old_through.0.saturating_add(1));
+                let young = self.reader.first_since(young_from, through).await?;
+                let kept =
+                    Box::pin(self.reader.first_schedule_to_keep(&prefix, after + 1..=young - 1)).await?;
+                Ok(ExpiryQueryResult::FinishedThrough(kept.unwrap_or(young) - 1))
             }
             ExpiryQuery::Counts(lists) => {
                 let mut counts = Vec::new();
@@ -100,13 +118,14 @@ impl ConsumerHistoryReader {
         &self,
         mut range: SubjectFilteredLogRange,
     ) -> Result<SubjectFilteredLogRange, LogQueryError> {
-        let is_committed = self
-            .commits()
-            .wait_for(|commit| *commit >= range.to)
-            .await
-            .is_ok();
+        self.wait_until_committed(range.to).await?;
         range.from = range.from.max(self.reader.log().dropped().borrow().index + 1);
-        is_committed.then_some(range).ok_or(LogQueryError::Failed)
+        Ok(range)
+    }
+
+    async fn wait_until_committed(&self, index: OperationIndex) -> Result<(), LogQueryError> {
+        let is_committed = self.commits().wait_for(|commit| *commit >= index).await.is_ok();
+        is_committed.then_some(()).ok_or(LogQueryError::Failed)
     }
 
     async fn span(
@@ -137,6 +156,7 @@ impl ConsumerHistoryReader {
             first,
             last_old,
             old_operations: self.count_all(range).await?,
+            ..KeptOperationSpan::default()
         })
     }
 

@@ -4,6 +4,7 @@ use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
 
 use super::{ExpiryCutoffs, ExpiryRule, ExpiryRules};
+use crate::schedule::SCHEDULE_PREFIX;
 
 /// The whole state of expiry. The latest record replaces all earlier records.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub struct AnnouncedRule {
     /// The number of operations that have expired since the prefix got a rule.
     #[serde(default)]
     pub expired_operations: u64,
+    /// The same for the operations of the prefix's schedules, if any have expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_schedule_operations: Option<u64>,
 }
 
 impl From<ExpiryRule> for AnnouncedRule {
@@ -33,6 +37,7 @@ impl From<ExpiryRule> for AnnouncedRule {
             rule,
             announced_micros: None,
             expired_operations: 0,
+            expired_schedule_operations: None,
         }
     }
 }
@@ -68,6 +73,7 @@ impl ExpiryRecord {
                     .announced_micros
                     .filter(|_| rule.keeps_as_long_as(&earlier.rule)),
                 expired_operations: earlier.expired_operations,
+                expired_schedule_operations: earlier.expired_schedule_operations,
             },
             None => rule.clone().into(),
         };
@@ -80,12 +86,14 @@ impl ExpiryRecord {
     /// Raises the cutoff of a prefix past this many further operations.
     pub fn expire(&mut self, prefix: &str, cutoff: OperationIndex, operations: u64) {
         self.cutoffs.raise(prefix, cutoff);
-        if let Some(announced) = self
-            .rules
-            .iter_mut()
-            .find(|announced| announced.rule.prefix() == prefix)
-        {
-            announced.expired_operations = announced.expired_operations.saturating_add(operations);
+        let owners = prefix.as_bytes().strip_prefix(SCHEDULE_PREFIX);
+        for announced in &mut self.rules {
+            if announced.rule.prefix() == prefix {
+                announced.expired_operations = announced.expired_operations.saturating_add(operations);
+            } else if owners == Some(announced.rule.prefix().as_bytes()) {
+                let earlier = announced.expired_schedule_operations.unwrap_or(0);
+                announced.expired_schedule_operations = Some(earlier.saturating_add(operations));
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
+use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleRecord};
 
 use crate::invariants::InvariantChecker;
 
@@ -63,10 +64,40 @@ impl SimKeptLog<'_> {
             .then_some(ConsumerReadResult::Operations { operations, through })
     }
 
+    /// The kept operations of the schedules of a prefix.
+    fn schedules(
+        &self,
+        prefix: &str,
+        from: OperationIndex,
+        to: OperationIndex,
+    ) -> impl Iterator<Item = OperationIndex> {
+        let prefix = format!("{SCHEDULE_PREFIX}{prefix}");
+        from.through(to).filter(move |index| {
+            let subject = self.committed.submissions.subject_of(*index);
+            subject.starts_with(&prefix) && !self.cutoffs.has_expired(*index, subject)
+        })
+    }
+
+    fn is_pending(&self, index: OperationIndex) -> bool {
+        let subject = self.committed.submissions.subject_of(index);
+        let record = self
+            .committed
+            .operation(index)
+            .and_then(|it| ScheduleRecord::decode(&it.data));
+        let erased_by = self.committed.erasures.erased().get(&index);
+        matches!(record, Some(ScheduleRecord::Setting(_)))
+            && erased_by.is_none_or(|by| *by > self.commit)
+            && self
+                .kept(index + 1, self.commit)
+                .all(|(_, later)| later != subject)
+    }
+
     pub(super) fn query(&self, query: &ExpiryQuery) -> Option<ExpiryQueryResult> {
         let log = &self.committed.submissions;
         Some(match query {
-            ExpiryQuery::LatestRecord(through) | ExpiryQuery::Span { through, .. }
+            ExpiryQuery::LatestRecord(through)
+            | ExpiryQuery::Span { through, .. }
+            | ExpiryQuery::FinishedSchedules { through, .. }
                 if *through > self.commit =>
             {
                 return None;
@@ -84,7 +115,13 @@ impl SimKeptLog<'_> {
                 through,
                 old_through,
             } => {
-                let mut span = KeptOperationSpan::default();
+                let mut span = KeptOperationSpan {
+                    has_schedules: self
+                        .schedules(prefix, OperationIndex(1), *through)
+                        .next()
+                        .is_some(),
+                    ..KeptOperationSpan::default()
+                };
                 for (index, _) in self
                     .kept(*after + 1, *through)
                     .filter(|(_, subject)| subject.starts_with(prefix))
@@ -101,6 +138,17 @@ impl SimKeptLog<'_> {
                     span.old_operations += 1;
                 }
                 ExpiryQueryResult::Span(span)
+            }
+            ExpiryQuery::FinishedSchedules {
+                prefix,
+                after,
+                through,
+                old_through,
+            } => {
+                let first = self
+                    .schedules(prefix, *after + 1, *through)
+                    .find(|index| log.time_of(*index) > *old_through || self.is_pending(*index));
+                ExpiryQueryResult::FinishedThrough(first.map_or(*through, |index| index - 1))
             }
             ExpiryQuery::Counts(lists) => {
                 let count = |range: &SubjectFilteredLogRange| {

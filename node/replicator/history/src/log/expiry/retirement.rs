@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_replicate_log::expiry::ExpiryRecord;
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 
 /// A prefix counts as retired after this many checks of the chunks, because leaders with old and new rules may take turns.
 const CHECKS_UNTIL_RETIRED: u8 = 5;
@@ -35,6 +36,7 @@ impl PrefixRetirementTracker {
     }
 
     pub(super) fn is_retired(&self, prefix: &str) -> bool {
+        let prefix = prefix.strip_prefix(SCHEDULE_PREFIX).unwrap_or(prefix);
         self.checks_since_change >= CHECKS_UNTIL_RETIRED && !self.with_rule.contains(prefix)
     }
 }
