@@ -85,6 +85,7 @@ mod read_ahead;
 pub mod restore;
 pub mod retention;
 mod scan;
+pub mod schedule_count;
 pub mod segment;
 pub mod snapshot;
 pub mod source;

@@ -8,7 +8,7 @@
 //! | 1 | format version: see [`ArchiveObjectFormat`] and [`SegmentEncoding`] |
 //! | 1 | kind: 1 segment, 2 gap, 3 snapshot |
 //! | 1 | 1 if the segment has an `$expire` operation that is no tombstone, otherwise 0 |
-//! | 1 | zero |
+//! | 1 | 1 if the segment has an operation of a schedule, otherwise 0 |
 //! | 4 | from version 4 on, the length that the object would have without compression; otherwise zeros |
 //! | 8 | cluster ID |
 //! | 8 + 8 | first and last operation |
@@ -228,6 +228,8 @@ pub struct ArchiveObjectHeader {
     pub has_holes: bool,
     /// It has an `$expire` operation that is no tombstone. So a restore finds its cutoffs without reading all segments.
     pub has_expiry_record: bool,
+    /// It has an operation of a schedule. A restore reads only such segments to count them.
+    pub has_schedules: bool,
     pub(crate) body_bytes: u64,
     pub(crate) body_crc: u32,
 }
@@ -253,6 +255,7 @@ impl ArchiveObjectHeader {
             log_times: Default::default(),
             has_holes: false,
             has_expiry_record: false,
+            has_schedules: false,
             body_bytes: body.len() as u64,
             body_crc: crc32fast::hash(body),
         }
@@ -290,7 +293,8 @@ impl ArchiveObjectHeader {
             SegmentEncoding::Compressed { .. } => COMPRESSED_VERSION,
         });
         out.put_u8(self.kind.number());
-        out.put_u16_le(self.has_expiry_record.into());
+        out.put_u8(self.has_expiry_record.into());
+        out.put_u8(self.has_schedules.into());
         out.put_u32_le(match self.encoding {
             SegmentEncoding::Basic | SegmentEncoding::ManyHeaders => 0,
             SegmentEncoding::Compressed { uncompressed_bytes } => uncompressed_bytes,
@@ -345,7 +349,8 @@ impl ArchiveObjectHeader {
             more = more.map(|_| from.get_u64_le());
         }
         let [attributes_before, attributes_after, first_time, last_time] = more;
-        let has_expiry_record = from.get_u16_le() == 1;
+        let has_expiry_record = from.get_u8() == 1;
+        let has_schedules = from.get_u8() == 1;
         let uncompressed_bytes = from.get_u32_le();
         let encoding = match version {
             MANY_HEADERS_VERSION => SegmentEncoding::ManyHeaders,
@@ -394,6 +399,7 @@ impl ArchiveObjectHeader {
             log_times: (UnixMicros(first_time), UnixMicros(last_time)),
             has_holes: version == HOLES_VERSION,
             has_expiry_record,
+            has_schedules,
             body_bytes,
             body_crc,
         })

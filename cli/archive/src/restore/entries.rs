@@ -144,7 +144,7 @@ impl LogRebuilder {
             if last.erasure().is_some() {
                 self.raise_level(term, FeatureLevel::CHUNKS)?;
             }
-            if last.expiry_record().is_some() {
+            if last.expiry_record().is_some() || submission.iter().any(ArchivedOperation::is_of_schedule) {
                 self.raise_level(term, FeatureLevel::EXPIRY)?;
             }
             let payload = self.payload(submission, last)?;
@@ -223,7 +223,7 @@ impl LogRebuilder {
         }
     }
 
-    /// Records that operations without entries have used expiry. A snapshot has to follow.
+    /// Records that operations without entries have used expiry or schedules. A snapshot has to follow.
     pub(super) fn reject_old_archivers(&mut self) -> Result<(), ArchiveError> {
         self.raise_level(self.last.term, FeatureLevel::EXPIRY)?;
         self.state.feature_gate = FeatureGateState::Used;

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_replicate_log::erasure::{TOMBSTONE_DATA, tombstone_envelope};
+use raftlog_replicate_log::schedule::owning_subject;
 
 use super::ArchiveRestore;
 use crate::{
@@ -27,9 +28,9 @@ use crate::{
 /// The operations to erase.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RestoreErasureSelection {
-    /// All operations with one of these subjects, of which none is empty.
+    /// All operations with one of these subjects, of which none is empty, and their schedules.
     pub subjects: BTreeSet<String>,
-    /// The operations with these indexes.
+    /// The operations with these indexes, and the settings of the schedules that have fired them.
     pub indexes: BTreeSet<u64>,
 }
 
@@ -49,7 +50,8 @@ impl RestoreErasureSelection {
     pub(super) fn matches(&self, operation: &ArchivedOperation) -> bool {
         !operation.is_hole()
             && (self.indexes.contains(&operation.position.index)
-                || self.subjects.contains(operation.subject()))
+                || self.subjects.contains(operation.subject())
+                || self.subjects.contains(owning_subject(operation.subject())))
     }
 
     /// Whether this is a hole whose hashes may depend on selected operations.
@@ -71,8 +73,10 @@ impl RestoreErasureSelection {
 impl ArchiveRestore<'_> {
     /// Makes [`ArchiveRestore::write`] erase these operations. It reads all operations that could be restored, and fails rather than erase less than
     /// was asked for.
-    pub async fn erase(&mut self, erasure: RestoreErasureSelection) -> Result<(), ArchiveError> {
+    pub async fn erase(&mut self, mut erasure: RestoreErasureSelection) -> Result<(), ArchiveError> {
         self.check_erasable(&erasure)?;
+        let settings = self.settings_behind(&erasure.indexes).await?;
+        erasure.indexes.extend(settings);
         let mut unmatched = erasure.subjects.clone();
         let mut count = 0;
         let mut hashes_from = erasure.indexes.first().copied().unwrap_or(u64::MAX);
@@ -85,6 +89,7 @@ impl ArchiveRestore<'_> {
                 .filter(|operation| erasure.matches(operation))
             {
                 unmatched.remove(operation.subject());
+                unmatched.remove(owning_subject(operation.subject()));
                 count += 1;
                 hashes_from = hashes_from.min(operation.position.index);
             }

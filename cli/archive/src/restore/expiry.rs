@@ -6,6 +6,7 @@
 use futures::TryStreamExt as _;
 use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use serde::Serialize;
 
 use super::{ArchiveRestore, LARGEST_VOLUME};
@@ -69,6 +70,23 @@ impl ArchiveRestore<'_> {
         self.level = self.level.max(Some(FeatureLevel::EXPIRY));
         self.expiry = Some(expiry);
         Ok(())
+    }
+
+    /// Puts the ignored cutoffs of schedules back in force, for [`ArchiveRestore::write_moved`]. The log of a node has no place for them. It
+    /// has no holes either, so each setting comes back together with its marker.
+    pub fn keep_schedules_expired(&mut self) {
+        if let Some(RestoredExpiry {
+            cutoffs,
+            ignored_cutoffs: Some(ignored),
+            ..
+        }) = &mut self.expiry
+        {
+            let (kept, others): (Vec<_>, Vec<_>) = ignored
+                .iter()
+                .partition(|(prefix, _)| prefix.starts_with(SCHEDULE_PREFIX));
+            cutoffs.merge(&kept.into_iter().collect());
+            *ignored = others.into_iter().collect();
+        }
     }
 
     /// Whether the archived cluster has used expiry, also after the target. Its replicators then have cutoffs of their own.

@@ -24,6 +24,7 @@ mod feature_level;
 mod history;
 mod moved_history;
 mod rules;
+mod schedules;
 mod sealing;
 mod tables;
 mod target;
@@ -53,6 +54,7 @@ use crate::{
     object::{ArchiveObjectFormat, ArchiveObjectHeader, ArchivePosition},
     operations,
     scan::{ArchiveDefect, ArchiveScanResult},
+    schedule_count::PendingScheduleCount,
     segment::ArchiveSegment,
     snapshot::{self, ArchivedSnapshotManifest, NodeSnapshotMetadata, read_metadata, read_replicated_state},
     store::ArchiveStore,
@@ -116,6 +118,10 @@ pub struct ArchiveRestore<'a> {
     pub expiry: Option<RestoredExpiry>,
     /// The heads of all segments with either.
     expiry_heads: Vec<ArchiveObjectHeader>,
+    /// Set by [`ArchiveRestore::plan_schedules`], if operations of schedules are restored.
+    pub overdue_schedules: Option<PendingScheduleCount>,
+    /// The heads of all segments with operations of schedules.
+    schedule_heads: Vec<ArchiveObjectHeader>,
     /// The first operation that can be restored.
     first: u64,
     /// Operations are restored for clients to read.
@@ -281,6 +287,8 @@ impl<'a> ArchiveRestore<'a> {
             undone: None,
             expiry: None,
             expiry_heads: survey.expiry_heads(),
+            overdue_schedules: None,
+            schedule_heads: survey.schedule_heads(),
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,

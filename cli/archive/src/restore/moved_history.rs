@@ -74,7 +74,7 @@ impl ArchiveRestore<'_> {
         } else {
             self.seal_unchanged(&mut sealing, random, seen).await?
         };
-        if self.expiry.is_some() {
+        if self.expiry.is_some() || self.overdue_schedules.is_some() {
             entries.reject_old_archivers()?;
             // The snapshot covers the entry that has raised the level.
             entries.take();

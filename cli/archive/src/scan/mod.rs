@@ -264,6 +264,15 @@ impl ArchiveScanResult {
             .collect()
     }
 
+    /// The heads of the segments with operations of schedules.
+    pub(crate) fn schedule_heads(&self) -> Vec<ArchiveObjectHeader> {
+        self.heads
+            .iter()
+            .copied()
+            .filter(|head| head.has_schedules)
+            .collect()
+    }
+
     /// The last operation of the last intact head.
     pub(crate) fn end(&self) -> u64 {
         self.heads.last().map_or(0, |head| head.after.index)

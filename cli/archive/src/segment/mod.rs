@@ -152,6 +152,13 @@ impl ArchivedOperation {
         ExpiryRecord::decode(OperationIndex(self.position.index), &self.data)
     }
 
+    /// Whether it has the subject of a schedule.
+    pub(crate) fn is_of_schedule(&self) -> bool {
+        self.attributes
+            .as_ref()
+            .is_some_and(|own| own.envelope.is_schedule())
+    }
+
     /// Whether it stands for expired operations.
     pub fn is_hole(&self) -> bool {
         self.expired_operations > 0
@@ -306,6 +313,7 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOpera
     let head = ArchiveObjectHeader {
         log_times: log_times(operations),
         has_expiry_record: operations.iter().any(|it| it.expiry_record().is_some()),
+        has_schedules: operations.iter().any(ArchivedOperation::is_of_schedule),
         encoding: if operations.iter().any(ArchivedOperation::has_many_headers) {
             SegmentEncoding::ManyHeaders
         } else {

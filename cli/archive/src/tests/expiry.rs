@@ -19,7 +19,7 @@ use crate::restore::RestoreErasureSelection;
 use crate::restore::RestoreExpiryPolicy::{self, Apply, Ignore};
 
 impl MockArchiveSource {
-    fn event_store(subjects: &str) -> Self {
+    pub(super) fn event_store(subjects: &str) -> Self {
         let mut cluster = Self {
             retains_all: Mutex::new(Some(true)),
             level: Some(FeatureLevel::EXPIRY),
@@ -41,7 +41,7 @@ impl MockArchiveSource {
         }
     }
 
-    fn append_record(&mut self, (envelope, data): (EncodedSubjectAndHeaders, Bytes)) {
+    pub(super) fn append_record(&mut self, (envelope, data): (EncodedSubjectAndHeaders, Bytes)) {
         self.append(
             OperationAttributes {
                 envelope,
@@ -98,7 +98,7 @@ impl MockArchiveSource {
     }
 }
 
-async fn planned(
+pub(super) async fn planned(
     store: &ArchiveStore,
     target: RestoreTarget,
     policy: RestoreExpiryPolicy,
@@ -109,7 +109,7 @@ async fn planned(
 }
 
 /// The history of the restored replicator, at whose end the restored node has to continue.
-async fn history(restore: &ArchiveRestore<'_>) -> Vec<LogOperation> {
+pub(super) async fn history(restore: &ArchiveRestore<'_>) -> Vec<LogOperation> {
     let (_directory, mut node) = empty_disk();
     let (_directory, mut replicator) = empty_disk();
     let random = &mut rand::rng();
@@ -128,13 +128,13 @@ async fn history(restore: &ArchiveRestore<'_>) -> Vec<LogOperation> {
     assert_eq!(state.executed_by_parent(), durable.commit.index);
     assert_eq!(
         state.feature_gate == FeatureGateState::Used,
-        restore.expiry.is_some()
+        restore.expiry.is_some() || restore.overdue_schedules.is_some()
     );
     log.read_blocking(&mut replicator, OperationIndex(1)).unwrap()
 }
 
 /// The first letter of each subject, `-` for a tombstone, and the length of each hole.
-fn outline(history: &[LogOperation]) -> String {
+pub(super) fn outline(history: &[LogOperation]) -> String {
     let sign = |operation: &LogOperation| match operation.expired_operations {
         0 if operation.is_erased => "-".to_owned(),
         0 => operation.subject()[..1].to_owned(),

@@ -14,6 +14,7 @@ mod level_5;
 mod outputs;
 mod repairs;
 mod rules;
+mod schedules;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -12,6 +12,7 @@ mod read;
 mod restore;
 mod rewind;
 mod run;
+mod schedules;
 mod service;
 mod source;
 mod verify;

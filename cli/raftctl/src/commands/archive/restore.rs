@@ -8,6 +8,7 @@ use raftlog_archive::{
         ArchiveRestore, RestoreErasureSelection, RestoreTarget, RestoredExpiry, RestoredNodeIdentity,
         RestoredRangeWithoutMetadata, UndoneErasureCounts,
     },
+    schedule_count::PendingScheduleCount,
 };
 
 use raftlog_raft::{ids::MemberId, membership::RaftMember};
@@ -19,7 +20,7 @@ use super::{
     args::ArchiveRestoreArgs,
     cluster,
     delivery::{self, UndeliveredOperations},
-    erasures, expiry, first_start, print_warning, rewind, utc, warn,
+    erasures, expiry, first_start, print_warning, rewind, schedules, utc, warn,
 };
 use crate::{
     commands::new_directory::{RestoreDestination, RestoredDirectoryView},
@@ -56,6 +57,7 @@ struct RestorePlanView {
     /// The operations of the erasures in `--ignore-erasure`.
     undone: Option<UndoneErasureCounts>,
     expiry: Option<RestoredExpiry>,
+    overdue_schedules: Option<PendingScheduleCount>,
     /// The directory that would get the history; `None` if the node's would.
     replicator_data_dir: Option<String>,
     warnings: Vec<String>,
@@ -69,6 +71,7 @@ struct ArchiveRestoreView {
     /// The operations of the erasures in `--ignore-erasure`.
     undone: Option<UndoneErasureCounts>,
     expiry: Option<RestoredExpiry>,
+    overdue_schedules: Option<PendingScheduleCount>,
     /// The directory that has the history; `None` if the node's has.
     replicator_data_dir: Option<String>,
 }
@@ -144,6 +147,7 @@ pub(super) async fn run(
             erased,
             undone: restore.undone,
             expiry: restore.expiry.clone(),
+            overdue_schedules: restore.overdue_schedules,
             replicator_data_dir,
             warnings,
         };
@@ -185,6 +189,7 @@ pub(super) async fn run(
             erased,
             undone: restore.undone,
             expiry: restore.expiry.clone(),
+            overdue_schedules: restore.overdue_schedules,
             replicator_data_dir,
         },
     };
@@ -207,9 +212,11 @@ async fn apply_flags(
         restore.omit_history();
     }
     restore.plan_expiry(expiry::policy(arguments)).await?;
-    match replicator_directory(arguments, restore) {
-        Some(_) => restore.check_holes_after_move()?,
-        None => restore.check_holes_in_log()?,
+    if replicator_directory(arguments, restore).is_some() {
+        restore.check_holes_after_move()?;
+        restore.keep_schedules_expired();
+    } else {
+        restore.check_holes_in_log()?;
     }
     if !arguments.ignore_erasure.is_empty() {
         restore
@@ -224,6 +231,7 @@ async fn apply_flags(
     if erasure != RestoreErasureSelection::default() {
         restore.erase(erasure).await?;
     }
+    schedules::count_overdue(restore).await?;
     Ok(())
 }
 
@@ -360,6 +368,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
         undelivered,
         tables,
         expiry::warning(restore),
+        schedules::warning(restore),
     ]
     .into_iter()
     .flatten()
@@ -469,6 +478,7 @@ fn plan(
     });
     let erasure = erasure.unwrap_or_default()
         + &expiry::plan(arguments, restore)
+        + &schedules::plan(restore)
         + &erasures::plan(restore, replicator.is_some());
     let history = history_plan(arguments, restore);
     format!(

@@ -9,6 +9,7 @@ use std::{
 };
 
 use indicatif::ProgressBar;
+use raftlog_archive::schedule_count::PendingScheduleCount;
 use raftlog_client::Error;
 use serde::Serialize;
 
@@ -57,6 +58,8 @@ pub(super) struct ImportSummary {
     skipped: u64,
     skipped_reserved: u64,
     skipped_stubs: u64,
+    /// The skipped schedules that were pending at the end of the input.
+    pending_schedules: PendingScheduleCount,
     first_index: Option<u64>,
     last_index: Option<u64>,
     seconds: f64,
@@ -104,6 +107,7 @@ impl ImportProgress {
         self.summary.skipped += part.reserved + part.tombstones;
         self.summary.skipped_reserved += part.reserved;
         self.summary.skipped_stubs += part.tombstones;
+        self.summary.pending_schedules = part.pending_schedules;
         let notes = &mut self.summary.notes;
         notes.formats.extend(&part.notes.formats);
         notes.without_subject += part.notes.without_subject;
@@ -220,7 +224,8 @@ impl ImportProgress {
     pub(super) fn finish(&mut self) {
         self.bar.finish_and_clear();
         self.print_notices();
-        if let Some(warning) = self.summary.unproven.warning() {
+        let warnings = [self.summary.unproven.warning(), self.summary.schedules_warning()];
+        for warning in warnings.into_iter().flatten() {
             // A closed stderr does not matter.
             let _ = writeln!(stderr(), "raftctl: {warning}");
         }
@@ -240,6 +245,13 @@ impl ImportProgress {
 }
 
 impl ImportSummary {
+    fn schedules_warning(&self) -> Option<String> {
+        let pending = self.pending_schedules;
+        (pending != PendingScheduleCount::default()).then(|| {
+            format!("warning: schedules are not imported, and the input has {pending} pending: set them again; see 'raftctl schedule set --help'")
+        })
+    }
+
     fn text(&self) -> String {
         let verb = if self.dry_run {
             "would be imported"

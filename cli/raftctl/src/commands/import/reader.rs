@@ -10,7 +10,9 @@ use std::{
 };
 
 use flate2::bufread::MultiGzDecoder;
+use raftlog_archive::schedule_count::{PendingScheduleCount, PendingScheduleCounter};
 use raftlog_client::Error;
+use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 
 use super::{
@@ -35,6 +37,8 @@ pub(super) struct ImportInputBatch {
     /// The number of skipped operations whose subject begins with `$`, and of other stores' system events.
     pub(super) reserved: u64,
     pub(super) tombstones: u64,
+    /// The schedules that are pending after the input so far.
+    pub(super) pending_schedules: PendingScheduleCount,
     pub(super) notes: ImportInputNotes,
     /// The last part says why the input ends. [`Error::Invalid`] is a bad line. Any other error also casts doubt on the lines before it.
     pub(super) end: Option<Result<(), Error>>,
@@ -82,6 +86,7 @@ struct ImportInputReader<'a> {
     splitter: JsonRecordSplitter,
     decoder: ImportRecordDecoder,
     sequencer: ImportSequencer,
+    schedules: PendingScheduleCounter,
 }
 
 impl<'a> ImportInputReader<'a> {
@@ -98,13 +103,16 @@ impl<'a> ImportInputReader<'a> {
             splitter: JsonRecordSplitter::default(),
             decoder: ImportRecordDecoder::new(format),
             sequencer: ImportSequencer::default(),
+            schedules: PendingScheduleCounter::due_through(UnixMicros(u64::MAX)),
         }
     }
 
     /// Reads once, so that a slow pipe delays no operation that has arrived.
     fn read_part(&mut self) -> ImportInputBatch {
         let mut part = ImportInputBatch::default();
-        let Err(error) = self.fill(&mut part) else {
+        let filled = self.fill(&mut part);
+        part.pending_schedules = self.schedules.count();
+        let Err(error) = filled else {
             return part;
         };
         let place = self.splitter.place();
@@ -143,6 +151,8 @@ impl<'a> ImportInputReader<'a> {
         for event in self.decoder.decode(record, &mut part.notes)? {
             if event.is_internal || event.printed.subject.starts_with('$') {
                 part.reserved += 1;
+                self.schedules
+                    .add(&event.printed.subject, UnixMicros(0), &event.printed.data);
             } else if event.printed.is_tombstone() {
                 part.tombstones += 1;
             } else {
@@ -245,6 +255,20 @@ mod tests {
         let (ids, end) = read([1, 0].map(event).concat().as_bytes());
         assert_eq!(ids.len(), 0);
         assert!(matches!(end, Err(Error::Failed(message)) if message.contains("`eventNumber`")));
+    }
+
+    #[test]
+    fn schedules_are_skipped_and_the_pending_ones_counted() {
+        let text = br#"{"subject":"$schedule/a#n","data":"{\"at_micros\":1}\nx"}
+            {"subject":"$schedule/a#n","data":"{\"after_micros\":1}\nx"}
+            {"subject":"$schedule/b#n","data":"{\"at_micros\":1}\nx"}
+            {"subject":"$schedule/b#n","data":"{\"cancel\":true}"}
+            "#;
+        let part = ImportInputReader::new(&text[..], None).read_part();
+        assert_eq!(
+            (part.operations.len(), part.reserved, part.pending_schedules.count),
+            (0, 4, 1)
+        );
     }
 
     #[test]

@@ -248,6 +248,14 @@ async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then
         )
     };
     let limit = ["consumer", "add", "mail", "--start=first", "--max-leases=1"];
+    let schedule = [
+        "schedule",
+        "set",
+        "--subject=orders/9",
+        "--name=late",
+        "--after=1h",
+        "x",
+    ];
     let assert_rejected = |finished: FinishedProcess, words: &str| {
         assert!(
             finished.code != 0 && finished.stderr.concat().contains(words),
@@ -259,6 +267,7 @@ async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then
     append(&cluster, "orders/1").await;
     assert!(start_old("--once").wait().await.success());
     assert_rejected(cluster.raftctl(&limit).await, "needs feature level 6");
+    assert_rejected(cluster.raftctl(&schedule).await, "feature level 6");
     cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
     cluster
         .wait_for(1, "the report of the follower", |it| {
@@ -266,6 +275,7 @@ async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then
         })
         .await;
     assert_rejected(cluster.raftctl(&limit).await, "an archiver of version 0.4.0");
+    assert_rejected(cluster.raftctl(&schedule).await, "an archiver of version 0.4.0");
     assert!(cluster.raftctl(&["explain"]).await.text().contains("archiver"));
     let index = append(&cluster, "orders/2").await;
     let mut old = start_old("--snapshot-every=1s");

@@ -24,7 +24,7 @@ use super::{
 use crate::consumers::append_all;
 use crate::http_api::client::TestHttpClient;
 
-struct ErasureArchiveFixture<'a> {
+pub(super) struct ErasureArchiveFixture<'a> {
     url: String,
     /// Where its objects are files.
     directory: PathBuf,
@@ -32,7 +32,7 @@ struct ErasureArchiveFixture<'a> {
 }
 
 impl ErasureArchiveFixture<'_> {
-    fn beside(cluster: &TestCluster) -> Self {
+    pub(super) fn beside(cluster: &TestCluster) -> Self {
         let directory = cluster.directory().join("archive");
         Self {
             url: format!("file://{}", directory.display()),
@@ -46,7 +46,7 @@ impl ErasureArchiveFixture<'_> {
     }
 
     /// Runs `raftctl archive`, which has to succeed.
-    async fn run(&self, cluster: &TestCluster, more: &[&str]) -> FinishedProcess {
+    pub(super) async fn run(&self, cluster: &TestCluster, more: &[&str]) -> FinishedProcess {
         let arguments = self.arguments(cluster, more);
         let finished = process::run_with(binaries::path("raftctl"), &arguments, &self.environment, b"").await;
         finished.expect(0, &[]);
@@ -102,7 +102,12 @@ impl ErasureArchiveFixture<'_> {
     }
 
     /// Replaces the only member by a restored one, and returns the report.
-    async fn restore(&self, cluster: &mut TestCluster, with_replicator: bool, more: &[&str]) -> Value {
+    pub(super) async fn restore(
+        &self,
+        cluster: &mut TestCluster,
+        with_replicator: bool,
+        more: &[&str],
+    ) -> Value {
         cluster.kill_all().await;
         cluster.node(1).delete_directory();
         cluster.replicator(1).delete_directory();

@@ -5,6 +5,7 @@ mod archives;
 mod backups;
 mod members;
 mod requests;
+mod schedules;
 mod watches;
 
 use std::path::{Path, PathBuf};
