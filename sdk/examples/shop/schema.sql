@@ -1,4 +1,4 @@
--- The tables of the checkout, the outbox and the reminders.
+-- The tables of the checkout and the outbox.
 
 CREATE TABLE shop.checkouts (id text PRIMARY KEY, customer text NOT NULL);
 
@@ -9,11 +9,3 @@ CREATE TABLE shop.outbox (
     type     text NOT NULL CHECK (type ~ '^[a-z-]{1,64}$'),
     data     text NOT NULL CHECK (octet_length(data) BETWEEN 1 AND 4096) CHECK (data::jsonb IS NOT NULL)
 );
-
-CREATE TABLE shop.reminders (
-    subject   text,
-    set_index bigint,
-    due       timestamptz NOT NULL,
-    PRIMARY KEY (subject, set_index)
-);
-CREATE INDEX reminders_by_due ON shop.reminders (due);

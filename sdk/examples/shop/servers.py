@@ -175,9 +175,9 @@ class Cluster:
     def _leader(self) -> int:
         def leads(port: int) -> bool:
             status = call(port, "GET", "/v1/status")
-            return bool(status and status["role"] == "leader" and status["feature_level"] >= 5)
+            return bool(status and status["role"] == "leader" and status["feature_level"] >= 6)
 
-        return eventually("a leader at feature level 5", lambda: next(filter(leads, self._members), None))
+        return eventually("a leader at feature level 6", lambda: next(filter(leads, self._members), None))
 
     def kill_leader(self) -> None:
         """Sends SIGKILL to the leader's node and replicator, and starts them again once another member leads."""

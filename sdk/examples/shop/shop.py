@@ -18,7 +18,6 @@ import psycopg
 import reminders
 import saga
 import timeouts
-from events import event
 
 import raftlog
 
@@ -36,6 +35,10 @@ def parse_arguments() -> argparse.Namespace:
     place = commands.add_parser("place", help="place an order, through the outbox")
     place.add_argument("number")
     place.add_argument("customer")
+    order = commands.add_parser("order", help="place an order that is cancelled unless it is paid in time")
+    order.add_argument("number")
+    order.add_argument("customer")
+    order.add_argument("seconds", type=float, help="the time to pay")
     pay = commands.add_parser("pay", help="pay an order, and print how it has ended")
     pay.add_argument("number")
     pay.add_argument("amount", type=int)
@@ -47,26 +50,23 @@ def parse_arguments() -> argparse.Namespace:
     commands.add_parser("relay", help="service: move events from the outbox to the log")
     commands.add_parser("shipping", help="service: ship paid orders")
     commands.add_parser("refunds", help="service: pay rejected orders back")
-    commands.add_parser("timeouts", help="service: cancel unpaid orders").add_argument("seconds", type=float)
-    commands.add_parser("schedule", help="service: copy reminders into their table")
-    commands.add_parser("ring", help="service: announce reminders that are due")
     return parser.parse_args()
 
 
 def run(client: raftlog.Client, arguments: argparse.Namespace) -> None:
     match arguments.command:
+        case "order":
+            time_to_pay = timedelta(seconds=arguments.seconds)
+            timeouts.place(client, f"orders/{arguments.number}", time_to_pay, customer=arguments.customer)
         case "pay":
-            print(timeouts.settle(client, f"orders/{arguments.number}", "paid", amount=arguments.amount))
+            print(timeouts.pay(client, f"orders/{arguments.number}", arguments.amount))
         case "remind":
             due = datetime.now(timezone.utc) + timedelta(seconds=arguments.seconds)
-            client.append_all([event(f"reminders/{arguments.name}", "set", at=due.isoformat())])
+            reminders.remind(client, arguments.name, due)
         case "shipping":
             consume(client, "shipping", saga.SETTINGS, partial(saga.run_step, client, saga.SHIPPING))
         case "refunds":
             consume(client, "refunds", saga.SETTINGS, partial(saga.run_step, client, saga.REFUNDS))
-        case "timeouts":
-            settings = timeouts.settings(arguments.seconds)
-            consume(client, "timeouts", settings, partial(timeouts.cancel_if_unpaid, client))
         case _:
             with database.connect(arguments.database) as db:
                 database.create_schema(db, "shop", "schema.sql")
@@ -87,10 +87,6 @@ def run_with_database(client: raftlog.Client, db: database.Database, arguments: 
                 time.sleep(STANDBY_SECONDS)
         case "relay":
             poll(partial(outbox.relay, client, db))
-        case "schedule":
-            consume(client, "schedule", reminders.SETTINGS, partial(reminders.schedule, db))
-        case "ring":
-            poll(partial(reminders.ring, client, db))
 
 
 def poll(work: Callable[[], bool]) -> None:
@@ -102,23 +98,10 @@ def poll(work: Callable[[], bool]) -> None:
 def consume(
     client: raftlog.Client, name: str, settings: raftlog.ConsumerSettings, handler: Callable[[raftlog.Delivery], None]
 ) -> None:
-    """Runs a worker until SIGTERM, or until it loses the database: a broken connection would fail every retry."""
+    """Runs a worker until SIGTERM."""
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
-    outage: psycopg.OperationalError | None = None
-
-    def handle(delivery: raftlog.Delivery) -> None:
-        nonlocal outage
-        try:
-            handler(delivery)
-        except psycopg.OperationalError as error:
-            outage = error
-            stop.set()
-            raise
-
-    client.consume(name, settings, handle, stop=stop, drain=DRAIN_SECONDS)
-    if outage:
-        raise outage
+    client.consume(name, settings, handler, stop=stop, drain=DRAIN_SECONDS)
 
 
 def main() -> int:

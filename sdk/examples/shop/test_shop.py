@@ -55,10 +55,6 @@ class Overtaken(raftlog.Client):
         return super().watch(*subjects, **options, follow=False)
 
 
-def reminder(name: str, after: timedelta) -> raftlog.NewOperation:
-    return event(f"reminders/{name}", "set", at=(datetime.now(timezone.utc) + after).isoformat())
-
-
 class ShopTest(unittest.TestCase):
     """Gives each test an empty cluster and an empty database."""
 
@@ -200,28 +196,34 @@ class Races(ShopTest):
         saga.run_step(self.client, replace(saga.SHIPPING, work=lambda *_: self.fail("it ships again")), paid)
 
     def test_the_first_of_payment_and_timeout_wins(self) -> None:
-        placed = [self.deliver(event(f"orders/{number}", "placed")) for number in range(4)]
-        timeouts.cancel_if_unpaid(self.overtaken_by(partial(self.shop, "pay 0 30")), placed[0])
-        payer = self.overtaken_by(partial(timeouts.cancel_if_unpaid, self.client, placed[1]))
-        self.assertEqual(timeouts.settle(payer, "orders/1", "paid"), "cancelled")
-        timeouts.cancel_if_unpaid(self.overtaken_by(partial(self.deliver, event("orders/2", "noted"))), placed[2])
-        self.erase(indexes=[self.deliver(event("orders/3", "paid")).operation.index])
-        timeouts.cancel_if_unpaid(self.client, placed[3])
-        expected = ["placed paid", "placed cancelled", "placed noted cancelled", "placed stub"]
+        def time_out() -> None:
+            self.client.set_schedule(event("orders/1", "cancelled"), "timeout", after=0)
+            self.wait("the timeout", lambda: "cancelled" in self.kinds("orders/")["orders/1"])
+
+        for number in range(4):
+            timeouts.place(self.client, f"orders/{number}", timedelta(days=1))
+        self.assertEqual(self.shop("pay 0 30"), "paid")
+        # A repeat must not set the timeout of the paid order again.
+        self.shop("order 0 ann 86400")
+        self.assertEqual(timeouts.pay(self.overtaken_by(time_out), "orders/1", 30), "cancelled")
+        payer = self.overtaken_by(partial(self.deliver, event("orders/2", "noted")))
+        self.assertEqual(timeouts.pay(payer, "orders/2", 30), "paid")
+        self.erase(indexes=[self.deliver(event("orders/3", "noted")).operation.index])
+        self.assertEqual(timeouts.pay(self.client, "orders/3", 30), "unknown")
+        expected = ["placed paid", "placed cancelled", "placed noted paid", "placed stub"]
         self.assertEqual(list(self.kinds("orders/").values()), expected)
+        self.assertEqual([pending.subject for pending in self.client.schedules().schedules], ["orders/3"])
 
     def test_only_a_reminder_that_is_still_set_rings(self) -> None:
-        names = ["cancelled", "moved", "erased", "kept"]
-        deliveries = [self.deliver(reminder(name, timedelta(days=-1))) for name in names]
-        self.shop("remind moved 86400")
+        for name in ("cancelled", "moved", "erased", "kept"):
+            reminders.remind(self.client, name, datetime.now(timezone.utc) + timedelta(days=1))
+        self.assertTrue(reminders.cancel(self.client, "cancelled"))
         self.erase(subjects=["reminders/erased"])
-        client = self.overtaken_by(partial(self.deliver, event("reminders/cancelled", "cancelled")))
-        for _ in range(2):
-            for delivery in deliveries:
-                reminders.schedule(self.db, delivery)
-            while reminders.ring(client, self.db):
-                pass
-        self.assertEqual(list(self.kinds("reminders/").values()), ["set cancelled", "set set", "stub", "set due"])
+        self.shop("remind moved 0")
+        self.wait("the moved reminder", lambda: self.kinds("reminders/"))
+        self.assertFalse(reminders.cancel(self.client, "moved"))
+        self.assertEqual(self.kinds("reminders/"), {"reminders/moved": "due"})
+        self.assertEqual([pending.subject for pending in self.client.schedules().schedules], ["reminders/kept"])
 
 
 class Kills(ShopTest):
@@ -290,38 +292,23 @@ class Kills(ShopTest):
         self.wait_for_projection("v2", kept)
 
     def test_reminders_ring_once_and_not_early_behind_distant_ones(self) -> None:
-        self.declare("schedule", reminders.SETTINGS)
-        self.start("schedule", "ring")
-        distant = [reminder(f"distant/{number}", timedelta(days=1000)) for number in range(50)]
-        self.client.append_all(distant)
-        near: list[raftlog.NewOperation] = []
-
-        def count_rung() -> int:
-            rung = [was_set for was_set, *later in self.histories("reminders/near/").values() if later]
-            for was_set in rung:
-                self.assertLessEqual(datetime.fromisoformat(json.loads(was_set.data)["at"]), datetime.now(timezone.utc))
-            return len(rung)
-
-        for wave, fault in enumerate((self.crash_and_double, self.cluster.kill_leader)):
-            added = [reminder(f"near/{wave}/{number}", timedelta(seconds=2 - number / 10)) for number in range(20)]
-            near += added
-            last_set = self.client.append_all(added).first_index + len(added) - 1
-            self.wait_for_more("reminders/", last_set)
-            count_rung()
-            fault()
-        self.wait("all to ring", lambda: count_rung() == len(near))
-        self.wait_for_consumer("schedule")
-        self.wait("the deletions", lambda: self.rows("SELECT count(*) FROM shop.reminders") == [(len(distant),)])
-        expected = {each.subject: "set" for each in distant} | {each.subject: "set due" for each in near}
-        self.assertEqual(self.kinds("reminders/"), expected)
+        began = datetime.now(timezone.utc)
+        for number in range(50):
+            reminders.remind(self.client, f"distant/{number}", began + timedelta(days=1000))
+        near = {f"near/{number}": began + timedelta(seconds=4 - number / 10) for number in range(40)}
+        for name, due in near.items():
+            reminders.remind(self.client, name, due)
+        self.cluster.kill_leader()
+        self.wait("all to ring", lambda: len(self.kinds("reminders/")) >= len(near))
+        self.assertEqual(self.kinds("reminders/"), {f"reminders/{name}": "due" for name in near})
+        for name, due in near.items():
+            [rung] = self.client.read(f"reminders/{name}").operations
+            self.assertGreaterEqual(rung.time or began, due)
 
     def test_each_of_1000_payments_at_the_deadline_ends_as_paid_or_cancelled(self) -> None:
         seconds_to_pay = 2
         orders = [f"orders/{number}" for number in range(1000)]
         group = 10
-        self.declare("timeouts", timeouts.settings(seconds_to_pay))
-        self.start(f"timeouts {seconds_to_pay}")
-        self.wait("a worker", lambda: self.client.get_consumer("timeouts").status.waiting_pulls)
         answers: dict[str, str] = {}
 
         def shop_late(first: int) -> None:
@@ -329,24 +316,24 @@ class Kills(ShopTest):
             own = orders[first : first + group]
             chance = random.Random(first)
             time.sleep(chance.uniform(0, seconds_to_pay))
-            placed = self.client.append_all([event(order, "placed") for order in own])
-            deadline = placed.time_micros / MICROS + seconds_to_pay
+            for order in own:
+                timeouts.place(self.client, order, timedelta(seconds=seconds_to_pay))
+            deadline = time.time() + seconds_to_pay
             time.sleep(max(0, deadline + chance.uniform(-0.2, 0.1) - time.time()))
             for order in own:
-                answers[order] = timeouts.settle(self.client, order, "paid", amount=1)
+                answers[order] = timeouts.pay(self.client, order, amount=1)
 
         with ThreadPoolExecutor(max_workers=34) as pool:
             customers = pool.map(shop_late, range(0, len(orders), group))
-            self.wait("the first payments", lambda: len(answers) >= 150)
-            self.crash_and_double()
-            self.wait("more payments", lambda: len(answers) >= 450)
-            # These two have a certain outcome on any host, and their timeouts have to outlast the leader.
-            prompt = [event("orders/prompt", "placed"), event("orders/prompt", "paid")]
-            self.client.append_all([*prompt, event("orders/unpaid", "placed")])
+            self.wait("the first payments", lambda: len(answers) >= 450)
+            # These two have a certain outcome on any host.
+            timeouts.place(self.client, "orders/prompt", timedelta(days=1))
+            timeouts.pay(self.client, "orders/prompt", amount=1)
+            timeouts.place(self.client, "orders/unpaid", timedelta(seconds=seconds_to_pay))
             self.cluster.kill_leader()
             list(customers)
         self.wait("the last timeout", lambda: self.kinds("orders/unpaid") != {"orders/unpaid": "placed"})
-        self.wait_for_consumer("timeouts")
+        self.assertEqual(self.client.schedules(prefix="orders/").schedules, [])
 
         print(f"{list(answers.values()).count('paid')} of {len(orders)} payments were in time", file=sys.stderr)
         expected = {order: f"placed {answers[order]}" for order in orders}

@@ -54,8 +54,17 @@ fn commands_of_the_quickstart_pass() {
 
 #[test_support::test]
 fn commands_of_the_event_store_guide_pass() {
+    run_in_second_terminal("docs/guides/event-store.md");
+}
+
+#[test_support::test]
+fn commands_of_the_schedules_guide_pass() {
+    run_in_second_terminal("docs/guides/schedules.md");
+}
+
+/// The first block of the page starts the cluster.
+fn run_in_second_terminal(page: &str) {
     let _network = network();
-    let page = "docs/guides/event-store.md";
     let blocks = checked_blocks(page);
     let demo = QuickstartDemoProcess::start(&blocks[0]);
     run(page, &blocks[1..].concat());

@@ -14,7 +14,7 @@ fn recipes_are_short_excerpts_of_the_shop() {
     let sources: Vec<String> = files
         .filter_map(|file| fs::read_to_string(file.unwrap().path()).ok())
         .collect();
-    for guide in ["outbox", "projection", "saga", "timeouts"] {
+    for guide in ["outbox", "projection", "recurring", "saga", "timeouts"] {
         let page = format!("docs/guides/{guide}.md");
         let mut blocks = manual::blocks(&page, "python");
         assert!(!blocks.is_empty(), "{page} has no code");

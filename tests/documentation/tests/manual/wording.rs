@@ -28,6 +28,8 @@ const SEARCHES: &[(&str, &[&str])] = &[
     ("guides/http", &["Java", ".NET"]),
     ("guides/jobs", &["task queue", "throttle", "priority"]),
     ("guides/projection", &["CQRS", "read model"]),
+    ("guides/recurring", &["cron", "periodic"]),
+    ("guides/schedules", &["delayed message"]),
     ("guides/schemas", &["upcast"]),
     ("operating/archive", &["point-in-time"]),
     (

@@ -7,7 +7,7 @@ use processes::binaries;
 use processes::permit::TestClusterPermit;
 use processes::ports::ReservedPorts;
 use processes::process::TestProcess;
-use processes::python::PythonInterpreter;
+use processes::python::{GrpcioVersion, PythonInterpreter, expect_tests_to_pass};
 use processes::wait::eventually_within;
 use test_support::requirements;
 
@@ -49,4 +49,12 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let output = tests.stderr().join("\n");
     assert!(status.success(), "{output}");
     assert!(!output.contains("Ran 0 tests"), "{output}");
+}
+
+#[test_support::test]
+async fn recurring_jobs_outlast_repeated_deliveries_and_daylight_saving_time() {
+    let python = PythonInterpreter::with(GrpcioVersion::Newest);
+    let mut command = vec![format!("RAFTCTL={}", binaries::path("raftctl").display())];
+    command.extend(python.command("sdk/examples/shop/test_recurring.py"));
+    expect_tests_to_pass(&command).await;
 }
