@@ -19,5 +19,6 @@ mod position;
 mod postponing;
 mod redelivery;
 mod rig;
+mod schedules;
 mod settings;
 mod subject;

@@ -22,7 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const START: UnixMicros = UnixMicros(1 << 50);
 
 /// The mock replicator gets no further messages, because its responses would withdraw its promise.
-fn event_store() -> NodeReplicatorFixture {
+pub(super) fn event_store() -> NodeReplicatorFixture {
     let expiry = ExpiryPolicy {
         rules: ExpiryRules::parse(&["jobs/=1d"]).unwrap(),
         grace: GRACE,

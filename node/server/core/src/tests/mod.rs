@@ -21,6 +21,7 @@ mod recovery;
 mod removal;
 mod restore;
 mod saved_snapshot;
+mod schedule_batches;
 mod sessions;
 mod snapshot_interval;
 mod snapshots;

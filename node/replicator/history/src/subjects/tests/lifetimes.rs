@@ -250,6 +250,12 @@ impl SubjectIndexFixture {
         self.publish(&log);
     }
 
+    /// Commits the operations that a test has added to the log itself. They are the first of this process.
+    pub(super) fn publish_subjects_from(&self, first: OperationIndex) {
+        self.published.first_subject.send_replace(Some(first));
+        self.publish(&self.log.lock().unwrap());
+    }
+
     /// Commits operations that arrive in a snapshot. They do not pass the driver, and are dropped with all earlier ones.
     fn restore_snapshot(&self, subjects: &[String], random: &mut ChaCha8Rng) {
         let mut log = self.log.lock().unwrap();

@@ -1,5 +1,6 @@
 //! Compares the index with a search through all operations.
 
+mod due;
 mod expired_reads;
 mod format;
 mod late_firings;

@@ -1,0 +1,83 @@
+//! The leader takes batches of due schedules from its replicator.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_application::entry::SubmissionOperations;
+use raftlog_replicate_log::ConsumersControl;
+use raftlog_replicate_log::schedule::ScheduleFiring;
+use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
+use raftlog_time::UnixMicros;
+
+use super::expiry::event_store;
+use super::pod::NodeReplicatorFixture;
+use crate::{FromReplicator, ToReplicator};
+
+fn firing(name: &str, due_micros: u64) -> ScheduleFiring {
+    let operation = |subject: &str| {
+        (
+            EncodedSubjectAndHeaders::new(subject, []).unwrap(),
+            Bytes::from_static(b"x"),
+        )
+    };
+    let operations = [operation(&format!("$schedule/a#{name}")), operation("a")];
+    ScheduleFiring {
+        due_time: UnixMicros(due_micros),
+        submitter: SubmitterIdentity::default(),
+        operations: SubmissionOperations::new(&operations).unwrap(),
+    }
+}
+
+/// Sends a batch through its encoding. Returns the settled firings and the end of the log, if the node responds.
+fn send_batch(
+    pod: &mut NodeReplicatorFixture,
+    epoch: u64,
+    firings: Vec<ScheduleFiring>,
+) -> Option<(usize, u64)> {
+    let message = FromReplicator::Schedules(DueScheduleBatch {
+        epoch,
+        firings,
+        ..DueScheduleBatch::default()
+    });
+    pod.send(FromReplicator::decode(message.encode()).unwrap());
+    pod.node
+        .to_replicator
+        .drain(..)
+        .find_map(|message| match message {
+            ToReplicator::Consumers(ConsumersControl::SchedulesSettled(outcome)) => {
+                Some((outcome.settled, outcome.last_index.0))
+            }
+            _ => None,
+        })
+}
+
+#[test]
+fn batch_passes_a_changed_schedule_and_ends_at_an_early_one() {
+    let mut pod = event_store();
+    let firings = vec![
+        firing("a", 0),
+        firing("a", 0),
+        firing("b", 0),
+        firing("c", u64::MAX),
+        firing("d", 0),
+    ];
+    assert_eq!(send_batch(&mut pod, 0, firings.clone()), None);
+    assert_eq!(send_batch(&mut pod, 1, firings), Some((3, 4)));
+    let counts = pod.status().firings;
+    assert_eq!((counts.fired, counts.retried_batches), (2, 1));
+}
+
+#[test]
+fn lateness_grows_while_the_replicator_is_silent() {
+    let mut pod = event_store();
+    assert_eq!(pod.status().schedules, None);
+    send_batch(&mut pod, 1, Vec::new());
+    assert_eq!(pod.status().schedules.unwrap().late_seconds, 0);
+    pod.node.run(Duration::from_secs(30));
+    let status = pod.status().schedules.unwrap();
+    assert!(
+        status.late_seconds >= 29 && status.obstacle.contains("does not report"),
+        "{status:?}"
+    );
+}
