@@ -732,6 +732,17 @@ tests:
           - {labels: '{alertname="RaftExpiryBlocked", raftcluster="blocked"}', value: 1}
           - {labels: '{alertname="RaftExpiryHeldBack", raftcluster="held"}', value: 1}
 
+  - name: schedules are late through a change of the leader
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_schedules_late_seconds{raftcluster="late", pod="a"}', values: '100x6 0x9'}
+      - {series: 'raftlog_node_schedules_late_seconds{raftcluster="late", pod="b"}', values: '0x7 500x8'}
+      - {series: 'raftlog_node_schedules_late_seconds{raftcluster="burst"}', values: '0x7 70 130 0x6'}
+    promql_expr_test:
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="RaftSchedulesLate", raftcluster="late"}', value: 1}]
+
   - name: operations expire before they are handled or archived
     interval: 1m
     input_series:

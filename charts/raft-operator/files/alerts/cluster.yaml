@@ -692,6 +692,19 @@ groups:
             operations, so no restore can bring them back. Find out why the archiver was late.
           runbook_url: docs/runbooks.md#raftarchivemissedexpired
 
+      # Only the leader reports lateness, and max_over_time bridges its change.
+      - alert: RaftSchedulesLate
+        expr: max by (namespace, raftcluster) (max_over_time(raftlog_node_schedules_late_seconds[2m])) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Schedules of cluster {{ $labels.raftcluster }} fire late
+          description: >-
+            The leader of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} is more than a minute
+            behind with due schedules, so timeouts and reminders wait. Run raftctl explain, which names the cause.
+          runbook_url: docs/runbooks.md#raftscheduleslate
+
       - alert: RaftCertificateExpiring
         expr: |
           min by (namespace, raftcluster) (
