@@ -7,6 +7,7 @@ use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
+use raftlog_replicate_log::schedule::owning_subject;
 use raftlog_storage::DataFileName;
 
 use crate::secrets;
@@ -48,7 +49,7 @@ impl ErasureChecker {
         self.last = index;
         let erasure: ErasureSelection = serde_json::from_slice(data).expect("only valid erasures are sent");
         for earlier in (erasure.from..=erasure.through).map(OperationIndex) {
-            let subject = submissions.subject_of(earlier);
+            let subject = owning_subject(submissions.subject_of(earlier));
             let is_selected = erasure.indexes.contains(&earlier.0)
                 || erasure.subjects.contains(subject)
                 || erasure.prefixes.iter().any(|prefix| subject.starts_with(prefix));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_consumers::ConsumerReadRequest;
+use raftlog_consumers::schedules::{ScheduleQueryId, ScheduleQueryResult};
 use raftlog_core::{
     AppendCondition, CommittedProposal, HistoryCopyRequest, InstallSnapshot, InstallSnapshotResponse,
     NodeInput, PeerBootstrapState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
@@ -137,6 +138,10 @@ pub(crate) enum SimEvent {
     ExpiryTurn,
     /// The core of consumers gets a result in such a run.
     ExpiryFound(Box<crate::cluster::SimExpiryReadResult>),
+    /// The walkers of schedules are polled.
+    SchedulesTurn,
+    /// A walker gets the result of its query.
+    SchedulesFound(ScheduleQueryId, Box<ScheduleQueryResult>),
 }
 
 /// A request of a member that copies history.
@@ -324,6 +329,8 @@ impl ScheduledSimEvent {
             | SimEvent::EraserTurn
             | SimEvent::ExpiryTurn
             | SimEvent::ExpiryFound(_)
+            | SimEvent::SchedulesTurn
+            | SimEvent::SchedulesFound(..)
             | SimEvent::AdministratorTurn
             | SimEvent::Wake
             | SimEvent::Connect

@@ -13,6 +13,7 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryRule};
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use raftlog_time::UnixMicros;
 
 use crate::coverage::{CoveragePoint, SimCoverage};
@@ -77,7 +78,7 @@ impl ExpiryChecker {
                 }
                 let rule = self
                     .rules
-                    .get(prefix)
+                    .get(prefix.strip_prefix(SCHEDULE_PREFIX).unwrap_or(prefix))
                     .filter(|(_, since)| *since + GRACE <= log.time_of(at));
                 let needed = rule.and_then(|(rule, _)| {
                     if is_unfinished {

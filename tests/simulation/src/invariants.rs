@@ -21,6 +21,7 @@ use crate::erasures::ErasureChecker;
 use crate::expiry::{self, ExpiryChecker};
 use crate::leader_execution::{LeaderExecutionChecker, ObservedExecutionProgress};
 use crate::machine::{RegisterMachineState, output, register_of};
+use crate::schedules::{ScheduleChecker, is_firing_or_cursor};
 use crate::submissions::{SubmissionChecker, is_tick};
 use crate::violation::{InvariantResult, check_invariant};
 
@@ -198,6 +199,8 @@ pub struct InvariantChecker {
     pub(crate) erasures: ErasureChecker,
     /// Only runs with expiry have one.
     pub(crate) expiry: Option<ExpiryChecker>,
+    /// Only runs with schedules have one.
+    pub(crate) schedules: Option<ScheduleChecker>,
     /// Number of committed outputs.
     pub(crate) outputs: u64,
     /// Committed checkpoints of consumers that are not checked yet.
@@ -725,6 +728,7 @@ impl InvariantChecker {
         for (index, operation) in first.through(entry.operation_index).zip(&entry.operations) {
             self.erasures
                 .commit(index, entry.term, &operation.data, &self.submissions);
+            self.check_schedules(index)?;
         }
         if let Some(expiry) = &mut self.expiry {
             if let Some(changes) = self.checkpoints.pop() {
@@ -740,6 +744,10 @@ impl InvariantChecker {
             }
             if submission.submitter.is_state_machine() {
                 return self.outputs_are_next(first, submission);
+            }
+            // A cursor may repeat, and firings have a checker of their own.
+            if is_firing_or_cursor(submission) {
+                return Ok(());
             }
             // It may be appended again once its key is forgotten.
             if submission.key.is_some() {
@@ -828,6 +836,15 @@ impl InvariantChecker {
         self.acknowledged(&operation.data, operation.index)?;
         self.submissions
             .has_attributes(operation.index, operation.attributes.as_ref())
+    }
+
+    fn check_schedules(&mut self, index: OperationIndex) -> InvariantResult {
+        let operation = self.schedules.as_ref().and_then(|_| self.original(index));
+        let (Some(schedules), Some(operation)) = (&mut self.schedules, operation) else {
+            return Ok(());
+        };
+        schedules.erase(self.erasures.erased());
+        schedules.commit(operation)
     }
 
     /// A committed operation as it was before any erasure or expiry.

@@ -10,7 +10,8 @@
 //! Each seed also runs the scheduler of the executors `http` and `exec` by itself, see [`run_delivery`], and likewise the core of
 //! consumers, see [`run_consumers`]. Some seeds run a second cluster [with consumers](SimOptions::with_consumers). Those that keep all
 //! operations run another [with an admin scenario](SimOptions::with_admin_scenario). Some run one [with
-//! erasures](SimOptions::with_erasures), and others one [with expiry](SimOptions::with_expiry).
+//! erasures](SimOptions::with_erasures), and others one [with expiry](SimOptions::with_expiry) or [with
+//! schedules](SimOptions::with_schedules).
 //!
 //! ```
 //! use simulation::{SimCluster, SimOptions};
@@ -43,6 +44,7 @@ mod overrides;
 mod parking;
 mod pod;
 mod runner;
+mod schedules;
 mod secrets;
 mod seed;
 mod submissions;

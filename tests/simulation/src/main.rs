@@ -33,6 +33,9 @@ struct SimulatorArgs {
     /// Run only a cluster with expiry, and for every seed.
     #[arg(long, conflicts_with = "erasures")]
     expiry: bool,
+    /// Run only a cluster with schedules, and for every seed.
+    #[arg(long, conflicts_with_all = ["erasures", "expiry"])]
+    schedules: bool,
     /// Disable these faults.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
     without: Vec<String>,
@@ -101,6 +104,9 @@ fn overrides(flags: &SimulatorArgs) -> Result<SimOverrides, String> {
     }
     if flags.expiry {
         variation.only_expiry();
+    }
+    if flags.schedules {
+        variation.only_schedules();
     }
     for part in &flags.without {
         variation.disable_fault(part)?;

@@ -130,6 +130,8 @@ pub struct SimOptions {
     pub erases: bool,
     /// Whether operations expire. Such a run also erases, and has consumers of its own.
     pub expires: bool,
+    /// Whether writers set schedules. Such a run also erases.
+    pub schedules: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<SimFault, Duration>,
     /// A bug that [`run_seed`](crate::run_seed) plants, and has to find.
@@ -235,6 +237,7 @@ impl SimOptions {
             consumers: false,
             erases: false,
             expires: false,
+            schedules: false,
             faults: BTreeMap::new(),
             planted: None,
             prints_messages: false,
@@ -459,6 +462,27 @@ impl SimOptions {
         }
     }
 
+    /// The options of a further cluster, in which schedules fire. A fifth of the seeds have one.
+    pub fn with_schedules(&self) -> Option<Self> {
+        (self.seed % 5 == 4).then(|| self.scheduling())
+    }
+
+    /// Even seeds have expiry. Odd seeds have wrong wall clocks, and leaders that remember few subjects.
+    pub(crate) fn scheduling(&self) -> Self {
+        let mut options = Self {
+            schedules: true,
+            expires: self.seed.is_multiple_of(2),
+            ..self.expiring()
+        };
+        if !options.expires {
+            options.bounds.subjects_max = self.bounds.subjects_max;
+            options
+                .faults
+                .extend(self.faults.get_key_value(&SimFault::WallClock));
+        }
+        options
+    }
+
     /// Whether sessions may expire. Clients then let the cluster choose the ID, as the expiry of other sessions is not reported.
     pub fn expires_sessions(&self) -> bool {
         self.bounds.sessions_max < SESSIONS_MAX
@@ -634,6 +658,7 @@ impl fmt::Display for SimOptions {
             consumers,
             erases,
             expires,
+            schedules,
             faults,
             ..
         } = self;
@@ -641,7 +666,7 @@ impl fmt::Display for SimOptions {
             f,
             "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} timers={timers} \
              outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} erases={erases} \
-             expires={expires} faults="
+             expires={expires} schedules={schedules} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };

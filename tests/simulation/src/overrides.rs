@@ -12,6 +12,7 @@ pub struct SimOverrides {
     bug: Option<Bug>,
     only_erasures: bool,
     only_expiry: bool,
+    only_schedules: bool,
 }
 
 impl SimOverrides {
@@ -40,6 +41,11 @@ impl SimOverrides {
         self.only_expiry = true;
     }
 
+    /// Runs only a cluster with schedules, and for every seed.
+    pub fn only_schedules(&mut self) {
+        self.only_schedules = true;
+    }
+
     /// Plants a bug.
     #[cfg(feature = "planted-bugs")]
     pub fn plant(&mut self, bug: Bug) -> Result<(), String> {
@@ -63,7 +69,9 @@ impl SimOverrides {
             options.disable_fault(part);
         }
         options.planted = self.bug;
-        if self.only_expiry {
+        if self.only_schedules {
+            options.scheduling()
+        } else if self.only_expiry {
             options.expiring()
         } else if self.only_erasures {
             options.erasing()
@@ -80,6 +88,7 @@ impl SimOverrides {
         command.extend(self.bug.map(|bug| format!("--plant {}", bug.name())));
         command.extend(self.only_erasures.then(|| "--erasures".to_owned()));
         command.extend(self.only_expiry.then(|| "--expiry".to_owned()));
+        command.extend(self.only_schedules.then(|| "--schedules".to_owned()));
         if !self.without.is_empty() {
             command.push(format!("--without {}", self.without.join(",")));
         }

@@ -1,5 +1,5 @@
 //! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds further clusters, with
-//! consumers, an admin scenario or erasures.
+//! consumers, an admin scenario, erasures, expiry or schedules.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -40,6 +40,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
             options.with_admin_scenario(),
             options.with_erasures(),
             options.with_expiry(),
+            options.with_schedules(),
         ]
         .iter()
         .flatten()

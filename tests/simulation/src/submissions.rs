@@ -15,6 +15,7 @@ use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord}
 use raftlog_time::UnixMicros;
 
 use crate::machine::TICK;
+use crate::schedules::is_firing_or_cursor;
 use crate::violation::{InvariantResult, check_invariant};
 
 /// A key may be forgotten at this age.
@@ -258,6 +259,7 @@ impl SubmissionChecker {
             return check_invariant(
                 submission.operations.is_plain()
                     || is_tick(submission)
+                    || is_firing_or_cursor(submission)
                     || submission.submitter.is_state_machine(),
                 "submissions are whole",
                 || format!("no writer has sent the submission at index {first}"),

@@ -240,6 +240,11 @@ fn expiry_loses_nothing_else_and_hides_nothing() {
     run_until_covered("expiry:", &[], SimOptions::with_expiry);
 }
 
+#[test]
+fn schedules_fire_exactly_once_and_never_early() {
+    run_until_covered("schedules:", &[], SimOptions::with_schedules);
+}
+
 /// Runs further clusters of seeds until each point of coverage with this prefix has occurred.
 fn run_until_covered(prefix: &str, first_seeds: &[u64], cluster_of: fn(&SimOptions) -> Option<SimOptions>) {
     let mut candidates = first_seeds

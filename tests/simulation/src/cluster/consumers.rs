@@ -125,6 +125,7 @@ impl SimCluster {
 
     /// Passes on a message of the node. The core is not polled.
     pub(super) fn control_consumers(&mut self, number: NodeNumber, control: ConsumersControl) {
+        self.control_schedules(number, &control);
         if self.options.expires {
             return self.control_expiry(number, control);
         }

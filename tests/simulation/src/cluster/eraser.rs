@@ -68,7 +68,7 @@ impl SimCluster {
         }
     }
 
-    fn may_erase(&self, leader: NodeNumber) -> bool {
+    pub(super) fn may_erase(&self, leader: NodeNumber) -> bool {
         let raft = self.pods[&leader]
             .node
             .as_ref()
@@ -88,6 +88,10 @@ impl SimCluster {
             .and_then(|process| process.node.raft());
         let commit = raft.expect("it leads").log().committed_operations();
         let erasure = self.any_erasure(commit.0);
+        self.send_erasure(leader, &erasure);
+    }
+
+    pub(super) fn send_erasure(&mut self, leader: NodeNumber, erasure: &ErasureSelection) {
         let (envelope, data) = erasure.encode();
         // The invariants tell submissions apart by their data.
         if self.invariants.submissions.has_begun(&data) {
@@ -95,12 +99,17 @@ impl SimCluster {
         }
         self.count(CoveragePoint::ErasureSent);
         self.trace_line(|| format!("node {leader} gets {erasure:?}"));
-        self.last_request += 1;
         let proposal = Proposal {
-            id: self.last_request,
             operations: Some(SubmissionOperations::new(&[(envelope, data)]).expect("it is small")),
             ..Proposal::default()
         };
+        self.propose_once(leader, proposal);
+    }
+
+    /// Gives a node a proposal at once, and ignores the response.
+    pub(super) fn propose_once(&mut self, leader: NodeNumber, mut proposal: Proposal) {
+        self.last_request += 1;
+        proposal.id = self.last_request;
         self.invariants.submissions.begin(proposal.clone());
         self.report_wall_clock(leader);
         let request = ProposalBatch {

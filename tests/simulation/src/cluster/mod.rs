@@ -23,6 +23,7 @@ mod processes;
 mod recovery;
 mod replicator;
 mod rot;
+mod schedules;
 mod stale_leader;
 mod ticks;
 mod versions;
@@ -56,6 +57,7 @@ pub use measuring::CommitLatencyWorkload;
 pub(crate) use parking::SimParkingExecutor;
 pub(crate) use processes::PodProcessKind;
 use recovery::SurvivingNodeDisk;
+use schedules::SimScheduleWalk;
 use stale_leader::StaleLeaderFault;
 use writers::SimAppendClient;
 
@@ -111,6 +113,7 @@ pub struct SimCluster {
     /// The consumers, in runs that have them.
     consumers: Option<SimClusterConsumers>,
     expiry: SimExpiryWorkload,
+    schedule_walks: BTreeMap<NodeNumber, SimScheduleWalk>,
     calls: ClientCallChecker,
     copies: SimPendingHistoryCopies,
     /// The last erasure that each member has reported as done.
@@ -206,6 +209,7 @@ impl SimCluster {
             callers: SimBatchingClient::new(),
             consumers: None,
             expiry: SimExpiryWorkload::default(),
+            schedule_walks: BTreeMap::new(),
             calls: ClientCallChecker::default(),
             copies: SimPendingHistoryCopies::default(),
             erased_through: BTreeMap::new(),
@@ -290,6 +294,9 @@ impl SimCluster {
         if self.options.expires {
             self.begin_expiry();
         }
+        if self.options.schedules {
+            self.begin_schedules();
+        }
     }
 
     /// Prints the trace lines during the run.
@@ -317,6 +324,9 @@ impl SimCluster {
         }
         if let Some(expiry) = &self.invariants.expiry {
             self.coverage.add(&expiry.coverage);
+        }
+        if let Some(schedules) = &self.invariants.schedules {
+            self.coverage.add(&schedules.coverage);
         }
         SimRunOutcome {
             violation: self.violation,
@@ -419,6 +429,7 @@ impl SimCluster {
             SimEvent::AdministratorTurn => self.administrator_turn(),
             SimEvent::EraserTurn => self.eraser_turn(),
             SimEvent::ExpiryTurn => self.expiry_turn(),
+            SimEvent::SchedulesTurn => self.schedules_turn(),
             SimEvent::CallersTurn => self.callers_turn(),
             SimEvent::ConsumersTurn => self.consumers_turn(),
             SimEvent::BreakStream(number) => self.break_stream(number),
@@ -457,6 +468,7 @@ impl SimCluster {
             && self.awaited_output().is_none()
             && self.unfinished_erasure().is_none()
             && self.unfinished_expiry().is_none()
+            && self.awaited_schedule().is_none()
     }
 
     fn has_caught_up(&self, number: NodeNumber) -> bool {
@@ -512,7 +524,7 @@ impl SimCluster {
             "{:?} after the last fault: {} operations are committed; pods that are behind: {}; pending operations of clients: \
              {clients:?}, of writers: {writers:?}; running with a forged log: {:?}; the level is still to be raised: {}; \
              a deadline without a tick: {:?}; an output that is not committed: {:?}; consumers: {:?}; \
-             an unfinished erasure: {:?}; unfinished expiry: {:?}",
+             an unfinished erasure: {:?}; unfinished expiry: {:?}; a schedule that has not fired: {:?}",
             self.liveness_limit(),
             self.invariants.operations(),
             behind.join(", "),
@@ -524,7 +536,8 @@ impl SimCluster {
                 .as_ref()
                 .map(|consuming| consuming.world.is_delivered()),
             self.unfinished_erasure(),
-            self.unfinished_expiry()
+            self.unfinished_expiry(),
+            self.awaited_schedule()
         )
     }
 

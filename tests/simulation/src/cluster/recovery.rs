@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use raftlog_consumers::schedules::{ScheduleWalkLimits, ScheduleWalker};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorStreamEvent};
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{HistoryForkPoint, RecoveryReexecutionPolicy, keep_shared};
@@ -33,7 +34,7 @@ use crate::secrets;
 
 /// The time that passes in a round, in which both processes act once.
 const ROUND: Duration = Duration::from_millis(50);
-const ROUNDS_MAX: u32 = 2_000;
+pub(super) const ROUNDS_MAX: u32 = 2_000;
 
 /// The directory of a node after a crash.
 #[derive(Debug)]
@@ -44,14 +45,15 @@ pub(super) struct SurvivingNodeDisk {
 }
 
 /// The recovered node and its replicator. Their disks take no time, and the executor does nothing.
-struct SimRecoveredMember {
-    node: NodeCore,
+pub(super) struct SimRecoveredMember {
+    pub(super) node: NodeCore,
     node_disk: MemoryDisk,
     config: ReplicatorCoreConfig,
-    replicator: ReplicatorCore,
+    pub(super) replicator: ReplicatorCore,
+    pub(super) walker: ScheduleWalker,
     replicator_disk: MemoryDisk,
     stream: ReplicatorStreamId,
-    now: MonotonicTime,
+    pub(super) now: MonotonicTime,
     random: ChaCha8Rng,
 }
 
@@ -106,6 +108,7 @@ impl SimCluster {
             replicator: ReplicatorCore::open(config.clone(), &mut replicator_disk, &mut random)?,
             config,
             replicator_disk,
+            walker: ScheduleWalker::new(ScheduleWalkLimits::default()),
             stream: ReplicatorStreamId(0),
             now: self.now,
             random,
@@ -134,6 +137,9 @@ impl SimCluster {
         if expected.iter().any(|operation| operation.is_erased) {
             self.count(CoveragePoint::RecoveredWithStubs);
             self.finish_erasures(&mut pair, &expected)?;
+        }
+        if self.options.schedules {
+            self.fire_recovered_schedules(&mut pair, after.operations)?;
         }
         if before.last() > last {
             self.count(CoveragePoint::RecoveredBehindReplicator);
@@ -271,7 +277,7 @@ impl SimRecoveredMember {
         )
     }
 
-    fn run_round(&mut self) -> anyhow::Result<()> {
+    pub(super) fn run_round(&mut self) -> anyhow::Result<()> {
         self.now = self.now + ROUND;
         self.node.handle(self.now, NodeInput::Tick);
         self.handle_outputs()?;
@@ -309,6 +315,9 @@ impl SimRecoveredMember {
                     .handle(self.now, NodeInput::Disk(id, self.node_disk.execute(&op))),
                 NodeOutput::Replicator(message) => {
                     let message = ToReplicator::decode(message.encode())?;
+                    if let ToReplicator::Consumers(control) = &message {
+                        self.walker.control(self.now, control);
+                    }
                     self.replicator
                         .handle(ReplicatorCoreEvent::Received { stream, message });
                 }

@@ -48,6 +48,7 @@ impl SimCluster {
             SimEvent::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
             SimEvent::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
             SimEvent::ExpiryFound(result) => self.expiry_found(number, *result),
+            SimEvent::SchedulesFound(id, result) => self.schedules_found(number, id, *result),
             SimEvent::Wake => replicator.handle(ReplicatorCoreEvent::Wake),
             SimEvent::Read(id) => replicator.handle(ReplicatorCoreEvent::ReadIndex { id: ReadIndexId(id) }),
             _ => {}
@@ -95,6 +96,7 @@ impl SimCluster {
             self.control_consumers(number, control);
             self.serve_consumers(number);
             self.serve_expiry(number);
+            self.serve_schedules(number);
             return;
         }
         let life = pod.replicator_incarnation;

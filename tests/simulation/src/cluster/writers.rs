@@ -54,6 +54,8 @@ impl SimCluster {
                 0 => SimDeduplicationMode::None,
                 1 if !self.options.expires_sessions() => SimDeduplicationMode::Session,
                 2 if !self.options.expires_sessions() => SimDeduplicationMode::LongSession,
+                // With a wrong wall clock, keys expire, and writers would append erased secrets again.
+                _ if self.options.schedules => SimDeduplicationMode::Session,
                 _ => SimDeduplicationMode::Keys,
             };
             self.writers.push(SimAppendClient {
@@ -151,7 +153,7 @@ impl SimCluster {
                 .and_then(|it| it.session.as_ref())
                 .map_or(sequence, |stamp| stamp.sequence);
             let (operations, conditions) = self.any_content(number);
-            self.invariants.submissions.begin(Proposal {
+            let mut proposal = Proposal {
                 id: 0,
                 operations: Some(operations),
                 conditions,
@@ -170,7 +172,9 @@ impl SimCluster {
                 }),
                 submitter: submitter(writer),
                 ..Proposal::default()
-            })
+            };
+            self.add_any_schedule(&mut proposal, number);
+            self.invariants.submissions.begin(proposal)
         });
         let now = self.now;
         self.writer(writer).pending.insert(sequence, (number, now));
@@ -208,7 +212,7 @@ impl SimCluster {
         )
     }
 
-    fn any_subject(&mut self, number: u64) -> String {
+    pub(super) fn any_subject(&mut self, number: u64) -> String {
         if self.one_in(8) {
             format!("new/{number}")
         } else {
@@ -216,7 +220,7 @@ impl SimCluster {
         }
     }
 
-    fn any_condition(&mut self, subject: String) -> AppendCondition {
+    pub(super) fn any_condition(&mut self, subject: String) -> AppendCondition {
         let read = self.known;
         let unchanged_since = match self.random.random_range(0..16) {
             0 => read + self.random.random_range(1..20),
@@ -334,7 +338,11 @@ impl SimCluster {
                 self.begin_submission(writer, sequence);
             }
             // These may last for the rest of the run.
-            Err(ProposalRejection::FeatureUnavailable(..) | ProposalRejection::KeysFull) if gives_up => {}
+            Err(
+                ProposalRejection::FeatureUnavailable(..)
+                | ProposalRejection::SchedulesGated(_)
+                | ProposalRejection::KeysFull,
+            ) if gives_up => {}
             Ok(_)
             | Err(
                 ProposalRejection::ConditionFailed { .. }

@@ -1,0 +1,187 @@
+//! Drives the walker of schedules in each replicator, as its runtime does. The `clients` set, cancel and erase schedules, and
+//! [`ScheduleChecker`] judges the results. A `recovered` member has to fire those that are left.
+
+mod clients;
+mod recovered;
+
+use std::time::Duration;
+
+use raftlog_consumers::schedules::{
+    ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
+};
+use raftlog_proto::v1::ScheduleWalkObstacle;
+use raftlog_raft::ids::NodeNumber;
+use raftlog_replicate_log::schedule::ScheduleKey;
+use raftlog_replicate_log::{ConsumersControl, FromReplicator};
+
+use super::SimCluster;
+use super::administrator::SimRetainAllPhase;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::fault::SimFault;
+use crate::pod::SimPod;
+use crate::schedules::ScheduleChecker;
+
+/// The longest time between two polls of a walker.
+const TURN_MAX: Duration = Duration::from_millis(200);
+const QUERY_MAX: Duration = Duration::from_millis(10);
+const SLOW_QUERY_MAX: Duration = Duration::from_secs(3);
+const CLOCK_STEP_MAX: Duration = Duration::from_secs(5);
+/// A short run reaches these limits.
+const LIMITS: ScheduleWalkLimits = ScheduleWalkLimits {
+    keys_max: 8,
+    firings_max: 4,
+    batch_bytes: 1 << 20,
+    cursor_keys: 2,
+    cursor_interval: Duration::from_secs(3),
+};
+
+/// The walker of one replicator.
+#[derive(Debug)]
+pub(super) struct SimScheduleWalk {
+    incarnation: u64,
+    walker: ScheduleWalker,
+    /// The query that waits for a commit.
+    query: Option<(ScheduleQueryId, ScheduleQuery)>,
+}
+
+impl SimCluster {
+    pub(super) fn begin_schedules(&mut self) {
+        self.invariants.schedules = Some(ScheduleChecker::default());
+        self.event_queue
+            .add(self.now, SimEventTarget::Global, SimEvent::SchedulesTurn);
+    }
+
+    pub(super) fn schedules_turn(&mut self) {
+        let at = self.soon(TURN_MAX);
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::SchedulesTurn);
+        let is_full = |pod: &SimPod| Some(pod.node.as_ref()?.node.raft()?.disk_full());
+        if self.pods.values().any(|pod| is_full(pod) == Some(true)) && self.awaited_schedule().is_some() {
+            self.count(CoveragePoint::SchedulePendingWhileFull);
+        }
+        // A replicator may walk although its node no longer leads.
+        for number in self.numbers() {
+            if self.is_awake(number) {
+                self.serve_schedules(number);
+            }
+        }
+    }
+
+    /// A schedule that has to fire before the run may end.
+    pub(super) fn awaited_schedule(&self) -> Option<ScheduleKey> {
+        self.invariants.schedules.as_ref()?.awaited()
+    }
+
+    /// Returns `None` unless the replicator runs, in a run with schedules.
+    fn schedule_walk(&mut self, number: NodeNumber) -> Option<&mut SimScheduleWalk> {
+        let pod = &self.pods[&number];
+        pod.replicator.as_ref().filter(|_| self.options.schedules)?;
+        let incarnation = pod.replicator_incarnation;
+        if self
+            .schedule_walks
+            .get(&number)
+            .is_none_or(|known| known.incarnation != incarnation)
+        {
+            let walk = SimScheduleWalk {
+                incarnation,
+                walker: ScheduleWalker::new(LIMITS),
+                query: None,
+            };
+            self.schedule_walks.insert(number, walk);
+        }
+        self.schedule_walks.get_mut(&number)
+    }
+
+    /// True once in `of` cases while faults occur.
+    fn disturbs_schedules(&mut self, of: u32) -> bool {
+        !self.has_healed() && self.admin_phase == SimRetainAllPhase::Faults && self.one_in(of)
+    }
+
+    /// Passes on a message of the node. The walker is not polled.
+    pub(super) fn control_schedules(&mut self, number: NodeNumber, control: &ConsumersControl) -> Option<()> {
+        self.schedule_walk(number)?;
+        let mut control = control.clone();
+        // This stands for a clock that steps back right after the response, a moment that independent faults hardly ever hit.
+        if let ConsumersControl::SchedulesSettled(outcome) = &mut control
+            && self.disturbs_schedules(10)
+        {
+            outcome.time = outcome.time + self.random_duration(CLOCK_STEP_MAX);
+        }
+        let now = self.pod_time(number);
+        self.schedule_walk(number)?.walker.control(now, &control);
+        Some(())
+    }
+
+    pub(super) fn schedules_found(
+        &mut self,
+        number: NodeNumber,
+        id: ScheduleQueryId,
+        result: ScheduleQueryResult,
+    ) {
+        let now = self.pod_time(number);
+        if let Some(walk) = self.schedule_walk(number) {
+            walk.walker.query_completed(now, id, result);
+            self.serve_schedules(number);
+        }
+    }
+
+    /// Polls the walker, and carries out its effect.
+    pub(super) fn serve_schedules(&mut self, number: NodeNumber) -> Option<()> {
+        let log = self.invariants.schedules.as_ref()?;
+        let (_, commit) = self.searchable(number)?;
+        let has_setting = log.has_setting(commit);
+        let now = self.pod_time(number);
+        let walk = self.schedule_walk(number)?;
+        if has_setting {
+            walk.walker.schedule_indexed();
+        }
+        match walk.walker.poll(now) {
+            Some(ScheduleEffect::Query(id, query)) => walk.query = Some((id, query)),
+            Some(ScheduleEffect::Send(batch)) => {
+                walk.query = None;
+                let fires = !batch.firings.is_empty();
+                let stream = self.pods[&number].stream.id?;
+                self.send_to_node(number, stream, FromReplicator::Schedules(batch));
+                if fires {
+                    self.disrupt_firing(number);
+                }
+            }
+            None => {}
+        }
+        self.query_schedules(number)
+    }
+
+    fn disrupt_firing(&mut self, number: NodeNumber) {
+        if self.disturbs_schedules(30) {
+            self.disrupt_checkpoint(number);
+        } else if self.options.faults.contains_key(&SimFault::DiskFull) && self.disturbs_schedules(60) {
+            self.fill_disk(number);
+        }
+    }
+
+    fn query_schedules(&mut self, number: NodeNumber) -> Option<()> {
+        let (_, commit) = self.searchable(number)?;
+        let walk = self.schedule_walks.get_mut(&number)?;
+        let (_, query) = walk.query.as_ref()?;
+        let mut result = self.invariants.schedules.as_ref()?.query(query, commit)?;
+        let (id, _) = walk.query.take()?;
+        let target = SimEventTarget::Replicator(number, Some(walk.incarnation));
+        let mut longest = QUERY_MAX;
+        if self.disturbs_schedules(50) {
+            result = ScheduleQueryResult::Failed(ScheduleWalkObstacle::Unreadable);
+        } else if let ScheduleQueryResult::Settings(settings) = &result
+            && let Some(setting) = settings.first()
+            && self.disturbs_schedules(5)
+        {
+            self.race_with_firing(number, setting.subject());
+            if self.one_in(2) {
+                longest = SLOW_QUERY_MAX;
+            }
+        }
+        let at = self.soon(longest);
+        self.event_queue
+            .add(at, target, SimEvent::SchedulesFound(id, Box::new(result)));
+        Some(())
+    }
+}

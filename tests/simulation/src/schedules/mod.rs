@@ -1,0 +1,218 @@
+//! The invariants of schedules. They follow the committed log, and use no decision of a core.
+//!
+//! 1. A schedule that is neither cancelled, replaced nor erased fires exactly once, as it was set, in order, and never early.
+//! 2. No other schedule fires.
+//! 3. No cursor or cutoff passes a pending schedule.
+
+mod index;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_application::entry::Submission;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::schedule::{
+    CURSOR_SUBJECT, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, ScheduleCursor, ScheduleKey, ScheduleRecord,
+    ScheduleSetting, ScheduleTime, owning_subject,
+};
+use raftlog_time::UnixMicros;
+
+use crate::coverage::{CoveragePoint, SimCoverage};
+use crate::violation::{InvariantResult, check_invariant};
+
+/// A run waits for the schedules that are due within this time after their setting.
+pub(crate) const AWAITED_DELAY_MAX: Duration = Duration::from_secs(10);
+const FIRES_AS_SET: &str = "a schedule fires as it was set";
+
+/// The operations that have ended a setting.
+#[derive(Debug, Default)]
+struct ObservedSettingEnd {
+    /// The next operation of its subject.
+    superseded_by: Option<OperationIndex>,
+    /// The erasure that has selected it while it was pending.
+    erased_by: Option<OperationIndex>,
+}
+
+/// The committed settings, markers and cursors.
+#[derive(Debug, Default)]
+pub(crate) struct ScheduleChecker {
+    operations: BTreeMap<OperationIndex, LogOperation>,
+    settings: BTreeMap<ScheduleKey, ObservedSettingEnd>,
+    /// By the subject of the schedule.
+    pending: BTreeMap<String, ScheduleKey>,
+    cursors: BTreeMap<OperationIndex, ScheduleKey>,
+    /// The setting whose marker is the last operation.
+    firing: Option<OperationIndex>,
+    pub(crate) coverage: SimCoverage,
+}
+
+/// Whether a submission begins like a firing or a cursor. Those of simulated clients begin with an ordinary operation.
+pub(crate) fn is_firing_or_cursor(submission: &Submission) -> bool {
+    let first = submission.operations.iter().next();
+    first.is_some_and(|(envelope, _)| envelope.is_schedule() || envelope.has_subject(CURSOR_SUBJECT))
+}
+
+fn time_of(operation: &LogOperation) -> UnixMicros {
+    operation
+        .attributes
+        .as_ref()
+        .map(|attributes| attributes.time)
+        .unwrap_or_default()
+}
+
+fn key_of(operation: &LogOperation) -> Option<ScheduleKey> {
+    let own_time = time_of(operation);
+    let time = match ScheduleSetting::of(operation)?.time {
+        ScheduleTime::AfterMicros(delay) => own_time + Duration::from_micros(delay),
+        ScheduleTime::AtMicros(time) => own_time.max(UnixMicros(time)),
+    };
+    Some(ScheduleKey {
+        time,
+        index: operation.index,
+    })
+}
+
+impl ScheduleChecker {
+    /// Checks and records the next committed operation.
+    pub(crate) fn commit(&mut self, operation: LogOperation) -> InvariantResult {
+        let index = operation.index;
+        let cursor = ScheduleCursor::of(&operation);
+        let previous_time = self.time_at(index - 1);
+        if let Some(setting) = self.firing.take() {
+            self.check_fired_operation(setting, &operation)?;
+        }
+        self.check_record(&operation)?;
+        self.check_cutoffs(&operation)?;
+        if operation.subject() == CURSOR_SUBJECT {
+            self.coverage.count(CoveragePoint::ScheduleCursorAppended);
+        }
+        self.record(operation);
+        let Some(ScheduleCursor { key, .. }) = cursor else {
+            return Ok(());
+        };
+        self.cursors.insert(index, key);
+        let passed = self.pending.values().find(|pending| **pending < key);
+        check_invariant(passed.is_none(), "no cursor passes a pending schedule", || {
+            format!("operation {index} has the cursor {key:?}, despite {passed:?}")
+        })?;
+        let end = ScheduleKey {
+            time: previous_time,
+            index,
+        };
+        check_invariant(key <= end, "no cursor passes the end of the log", || {
+            format!("{key:?} is beyond {end:?}")
+        })
+    }
+
+    /// Records an operation without a check, and without its cursor.
+    pub(crate) fn record(&mut self, operation: LogOperation) {
+        if let Some(earlier) = self.pending.remove(operation.subject()) {
+            self.settings.entry(earlier).or_default().superseded_by = Some(operation.index);
+        }
+        if let Some(key) = key_of(&operation) {
+            self.settings.insert(key, ObservedSettingEnd::default());
+            self.pending.insert(operation.subject().to_owned(), key);
+        }
+        self.operations.insert(operation.index, operation);
+    }
+
+    /// Takes each erased operation, with the first erasure that has selected it.
+    pub(crate) fn erase(&mut self, erased: &BTreeMap<OperationIndex, OperationIndex>) {
+        for (_, key) in self
+            .pending
+            .extract_if(.., |_, key| erased.contains_key(&key.index))
+        {
+            self.settings.entry(key).or_default().erased_by = Some(erased[&key.index]);
+            self.coverage.count(CoveragePoint::ScheduleErased);
+        }
+    }
+
+    /// A schedule that has to fire before the run may end.
+    pub(crate) fn awaited(&self) -> Option<ScheduleKey> {
+        let mut pending = self.pending.values().copied();
+        pending.find(|key| key.time <= self.time_at(key.index) + AWAITED_DELAY_MAX)
+    }
+
+    /// The time of the last recorded operation up to this index.
+    pub(crate) fn time_at(&self, index: OperationIndex) -> UnixMicros {
+        let last = self.operations.range(..=index).next_back();
+        last.map(|(_, operation)| time_of(operation)).unwrap_or_default()
+    }
+
+    fn check_record(&mut self, operation: &LogOperation) -> InvariantResult {
+        let is_pending = self.pending.contains_key(operation.subject());
+        match ScheduleRecord::of(operation) {
+            Some(ScheduleRecord::Fired { setting, .. }) => return self.check_marker(setting, operation),
+            Some(ScheduleRecord::Failed { reason, .. }) => {
+                return check_invariant(false, FIRES_AS_SET, || reason);
+            }
+            Some(ScheduleRecord::Setting(_)) if is_pending => {
+                self.coverage.count(CoveragePoint::ScheduleReplaced);
+            }
+            Some(ScheduleRecord::Cancelled) if is_pending => {
+                self.coverage.count(CoveragePoint::ScheduleCancelled);
+            }
+            Some(ScheduleRecord::Setting(_) | ScheduleRecord::Cancelled) | None => {}
+        }
+        Ok(())
+    }
+
+    fn check_marker(&mut self, setting: OperationIndex, marker: &LogOperation) -> InvariantResult {
+        self.coverage.count(CoveragePoint::ScheduleFired);
+        self.firing = Some(setting);
+        let key = self.pending.get(marker.subject()).copied().unwrap_or_default();
+        let describe = || {
+            format!(
+                "{marker:?} is committed with the pending schedules {:?}",
+                self.pending
+            )
+        };
+        check_invariant(key.index == setting, "only a pending schedule fires", describe)?;
+        check_invariant(key.time <= time_of(marker), "no schedule fires early", describe)?;
+        check_invariant(!marker.ends_submission(), FIRES_AS_SET, describe)?;
+        // If the clock steps back, a later setting can get a lower key while the firing is on its way.
+        let overtakes = self
+            .pending
+            .values()
+            .any(|other| *other < key && other.index < key.index);
+        check_invariant(!overtakes, "schedules fire in order", describe)
+    }
+
+    fn check_fired_operation(&self, index: OperationIndex, fired: &LogOperation) -> InvariantResult {
+        let setting = &self.operations[&index];
+        let ScheduleSetting {
+            mut headers, data, ..
+        } = ScheduleSetting::of(setting).expect("it was pending");
+        headers.insert(SCHEDULED_BY_HEADER.to_owned(), index.0.to_string());
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let attributes = setting.attributes.as_ref().zip(fired.attributes.as_ref());
+        let is_as_set = fired.data == data
+            && fired.subject() == owning_subject(setting.subject())
+            && fired.ends_submission()
+            && attributes.is_some_and(|(set, found)| {
+                set.submitter == found.submitter && found.envelope.headers().map(owned).eq(headers)
+            });
+        check_invariant(is_as_set, FIRES_AS_SET, || format!("{setting:?} fires {fired:?}"))
+    }
+
+    fn check_cutoffs(&mut self, operation: &LogOperation) -> InvariantResult {
+        let Some(record) = operation.expiry_record() else {
+            return Ok(());
+        };
+        if record
+            .cutoffs
+            .iter()
+            .any(|(prefix, _)| prefix.starts_with(SCHEDULE_PREFIX))
+        {
+            self.coverage.count(CoveragePoint::ScheduleExpired);
+        }
+        let expired = self
+            .pending
+            .iter()
+            .find(|(subject, key)| record.cutoffs.has_expired(key.index, subject));
+        check_invariant(expired.is_none(), "no pending schedule expires", || {
+            format!("{record:?} passes {expired:?}")
+        })
+    }
+}
