@@ -29,8 +29,8 @@ use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
 use crate::cases::{
-    commands, consumers, delivery, events, expiry, failover, history, import, outputs, speed, storage, stuck,
-    subjects, timeouts,
+    commands, consumers, delivery, events, expiry, failover, history, import, outputs, schedules, speed,
+    storage, stuck, subjects, timeouts,
 };
 
 /// Measure this build next to another build, etcd, NATS and PostgreSQL.
@@ -47,6 +47,8 @@ enum BenchCommand {
     Storage(storage::StorageBenchArgs),
     /// Disk space, memory, commits and reads of a member whose jobs expire, next to one that keeps them
     Expiry(expiry::ExpiryBenchArgs),
+    /// The cost of setting, keeping, firing and cancelling schedules
+    Schedules(schedules::ScheduleBenchArgs),
     /// How a page of the list of subjects depends on the number of subjects and of their operations
     Subjects(subjects::SubjectListBenchArgs),
     /// The rate of raftctl import next to that of the Rust SDK, and its memory
@@ -82,6 +84,7 @@ fn main() -> ExitCode {
         BenchCommand::History(flags) => until_interrupted(history::run(&flags)),
         BenchCommand::Storage(flags) => until_interrupted(storage::run(&flags)),
         BenchCommand::Expiry(flags) => until_interrupted(expiry::run(&flags)),
+        BenchCommand::Schedules(flags) => until_interrupted(schedules::run(&flags)),
         BenchCommand::Subjects(flags) => until_interrupted(subjects::run(&flags)),
         BenchCommand::Import(flags) => until_interrupted(import::run(&flags)),
         BenchCommand::Events(flags) => until_interrupted(events::run(&flags)),

@@ -280,6 +280,20 @@ async fn expiry_compares_with_a_member_without_a_rule() {
 }
 
 #[test_support::test]
+async fn schedules_are_set_kept_fired_and_cancelled() {
+    let rows = [
+        "idle | p99 in ms",
+        "setting / appending | operations/s",
+        "due | firings/s",
+        "cancelled | ms late",
+        "many | ms from a kill of the leader to a firing",
+    ];
+    let command =
+        "schedules --cases idle,appending,setting,due,cancelled,many --pending 2000 --together 2000";
+    expect_rows(&format!("{command} --duration 1s --warm-up 100ms"), &rows).await;
+}
+
+#[test_support::test]
 async fn subjects_compares_pages() {
     let rows = [
         "11000 subjects / 10000 subjects | ms for a page",

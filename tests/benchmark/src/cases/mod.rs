@@ -9,6 +9,7 @@ pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod outputs;
+pub(crate) mod schedules;
 pub(crate) mod speed;
 pub(crate) mod storage;
 pub(crate) mod stuck;
