@@ -56,6 +56,7 @@ mod outage;
 mod outputs;
 mod overload;
 mod parked;
+mod payment_deadlines;
 mod python;
 mod queries;
 mod quorum;
