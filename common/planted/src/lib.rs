@@ -272,6 +272,24 @@ bugs! {
         "the leader's table of recent subjects ignores cutoffs",
     ConditionPassesExpired "condition-passes-expired"
         "a condition holds because the operations that contradict it have expired",
+    FiredAfterCancellation "fired-after-cancellation"
+        "a leader fires a schedule that was cancelled or replaced after its replicator had read it",
+    FiredAfterErasure "fired-after-erasure"
+        "a leader fires a schedule that was erased after its replicator had read it",
+    FiredBelowTableFloor "fired-below-table-floor"
+        "a leader fires a schedule although it has forgotten the subjects that have changed since the read",
+    FiredEarly "fired-early"
+        "a leader does not compare the due time with the time that it assigns",
+    WalkNeverGoesBack "walk-never-goes-back"
+        "the walk through schedules misses a new setting with a lower key than its position",
+    WalkPassesRejected "walk-passes-rejected"
+        "the walk through schedules passes those that the node has not appended",
+    CursorPassesLogTime "cursor-passes-log-time"
+        "the cursor of schedules passes the time of the last operation",
+    CursorInEveryMarker "cursor-in-every-marker"
+        "each marker has the cursor for the end of its batch",
+    PendingScheduleExpires "pending-schedule-expires"
+        "the cutoff for the schedules of a prefix passes a pending setting",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

@@ -171,6 +171,7 @@ impl RuleExamination {
                 Some(self.query_finished_schedules(prefix))
             }
             (ExaminationStage::FinishedSchedules, ExpiryQueryResult::FinishedThrough(index)) => {
+                plant!(PendingScheduleExpires, let index = self.through);
                 self.through = self.through.min(index);
                 Some(self.query_finished())
             }

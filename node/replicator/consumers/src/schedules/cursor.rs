@@ -3,6 +3,7 @@
 //! The position is valid for the operations that the walk has seen, and goes back if a new operation could have a lower key. A cursor
 //! has to be valid for ever, so it stays at or below the lowest key that a future operation can have.
 
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -61,6 +62,7 @@ impl ScheduleCursorTracker {
             time: first_time,
             index: self.lowest_future_key.index,
         };
+        plant!(WalkNeverGoesBack, let lowest_new_key = self.position);
         self.position = self.position.min(lowest_new_key);
         self.position = self.position.max(stored.key);
         self.milestone = self.milestone.min(self.position);
@@ -80,6 +82,7 @@ impl ScheduleCursorTracker {
     /// The cursor to store for a position.
     pub(super) fn cursor_at(&self, position: ScheduleKey) -> Option<ScheduleCursor> {
         let key = position.min(self.lowest_future_key);
+        plant!(CursorPassesLogTime, let key = position);
         self.stored.map(|stored| ScheduleCursor { key, ..stored })
     }
 

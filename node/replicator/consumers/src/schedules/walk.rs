@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_planted::plant;
 use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -114,6 +115,7 @@ impl EpochScheduleWalk {
         match self.pause(now) {
             ScheduleWalkPhase::AwaitsTime => self.begin_round(now, outcome),
             ScheduleWalkPhase::AwaitsOutcome(plan) => {
+                plant!(WalkPassesRejected, return self.finish_round(&plan));
                 if let Some(unsettled) = plan.keys.get(outcome.settled) {
                     self.cursor.advance(*unsettled, outcome.settled);
                     self.key_count = self.key_count.div_ceil(KEYS_FACTOR);
@@ -274,6 +276,7 @@ impl EpochScheduleWalk {
         let last = plan.keys.last().copied();
         let with_firing = |key: &ScheduleKey| {
             let cursor = self.cursor.cursor_at(plan.end).filter(|_| Some(*key) == last);
+            plant!(CursorInEveryMarker, let cursor = self.cursor.cursor_at(plan.end));
             let firing = firing_of(settings.get(&key.index)?, cursor)?;
             Some((*key, firing))
         };

@@ -1,6 +1,7 @@
 //! Appends the firings and cursors that the leader's replicator proposes. The replicator has checked the log up to an index, and the
 //! [table of subjects](crate::subjects) covers the rest. So a firing needs no lookup, and firings stay in their order.
 
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
@@ -32,14 +33,19 @@ impl RaftReplica {
             .expect("a submission has an operation");
         let table = self.prepare_subject_table();
         let is_superseded = table.last(marker.subject()) > Some(read_through);
+        plant!(FiredAfterCancellation, let is_superseded = false);
         if is_superseded {
             return ScheduleFiringOutcome::Superseded;
         }
         let may_be_erased = table.last(ERASE_SUBJECT) > Some(read_through);
-        if may_be_erased || read_through < table.floor() {
+        plant!(FiredAfterErasure, let may_be_erased = false);
+        let may_be_superseded = read_through < table.floor();
+        plant!(FiredBelowTableFloor, let may_be_superseded = false);
+        if may_be_erased || may_be_superseded {
             return ScheduleFiringOutcome::Outdated;
         }
         let is_early = time < firing.due_time;
+        plant!(FiredEarly, let is_early = false);
         if is_early {
             return ScheduleFiringOutcome::Early;
         }
