@@ -168,12 +168,15 @@ impl KvTableGroupChange {
         name_bytes(&self.name) + values.sum::<usize>()
     }
 
-    /// The size of the group after this change. For a group that exceeds an entry it is an upper bound, which saves the lookups.
+    /// The size of the group after this change. It is an upper bound, which saves the lookups, if the group exceeds an entry, or if it
+    /// clearly fits into one and keeps a value.
     fn bytes_after(&self, before: Option<&TableGroup>) -> usize {
         let kept = before.filter(|_| !self.clears);
         let mut bytes = kept.map_or(0, TableGroup::bytes);
-        if bytes > CHANGES_BYTES_MAX {
-            return bytes + self.bytes();
+        let upper_bound = bytes + self.bytes();
+        let clearly_fits = name_bytes(&self.name) + upper_bound <= CHANGES_BYTES_MAX;
+        if bytes > CHANGES_BYTES_MAX || (clearly_fits && self.values.values().any(Option::is_some)) {
+            return upper_bound;
         }
         for (key, value) in &self.values {
             let size = |value: Option<&[u8]>| value.map_or(0, |value| value_bytes(key, Some(value)));

@@ -66,7 +66,7 @@ impl<'a> StoredConsumerView<'a> {
         let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
         failed.sort_unstable();
         let first_unexplained = failed.get(STORED_ERRORS_MAX);
-        let mut rows = BTreeMap::new();
+        let mut rows = Vec::new();
         for (subject, queue) in self.backlog.queues.all() {
             // A queue stays open while it is leased, or held until a command is committed, even if all its operations are done.
             if queue.next > queue.last {
@@ -101,12 +101,12 @@ impl<'a> StoredConsumerView<'a> {
                 row.attempts = queue.failures;
                 row.error = truncated(&queue.error, ERROR_BYTES_MAX);
             }
-            rows.insert(Arc::clone(subject), row);
+            rows.push((Arc::clone(subject), row));
         }
         let mut stored = StoredConsumer {
             settings: self.settings.clone(),
             position: self.backlog.position(),
-            rows,
+            rows: rows.into_iter().collect(),
             leases: BTreeMap::new(),
             update: self
                 .updates
