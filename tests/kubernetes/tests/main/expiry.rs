@@ -18,8 +18,8 @@ const VOLUME_MIB: u64 = 64;
 const LOAD: &str = "jobs";
 const STOP_FILE: &str = "/tmp/replaced";
 const LOAD_FAILED: &str = "the load has failed";
-/// The load fails sooner by itself if it makes no progress.
-const LOAD_TIMEOUT: Duration = Duration::from_mins(10);
+/// Debug builds need about four minutes of CPU time for the load. It fails sooner by itself if it makes no progress.
+const LOAD_TIMEOUT: Duration = Duration::from_mins(20);
 
 pub(crate) fn five_volumes_of_jobs_pass_beside_orders_while_a_member_is_replaced(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
