@@ -1,6 +1,6 @@
 //! Describes what the expiry of the archived cluster means for a restore.
 
-use raftlog_archive::restore::{ArchiveRestore, RestoreExpiryPolicy};
+use raftlog_archive::restore::{ArchiveRestore, RestoreExpiryPolicy, RestoredExpiry};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use super::args::ArchiveRestoreArgs;
@@ -29,7 +29,8 @@ pub(super) fn warning(restore: &ArchiveRestore<'_>) -> Option<String> {
 pub(super) fn plan(arguments: &ArchiveRestoreArgs, restore: &ArchiveRestore<'_>) -> String {
     let mut lines = Vec::new();
     let expiry = restore.expiry.clone().unwrap_or_default();
-    if let Some(ignored) = expiry.ignored_cutoffs.filter(|it| !it.is_empty()) {
+    let ignored = lowered_cutoffs(&expiry);
+    if !ignored.is_empty() {
         lines.push(format!(
             "Expiry is ignored: {}. The volumes need room for these operations. Correct --expire before you start a node, or they \
              expire again after --expire-grace.\n",
@@ -51,9 +52,33 @@ pub(super) fn plan(arguments: &ArchiveRestoreArgs, restore: &ArchiveRestore<'_>)
     lines.concat()
 }
 
+/// The ignored cutoffs, except those that holes keep fully in force.
+fn lowered_cutoffs(expiry: &RestoredExpiry) -> ExpiryCutoffs {
+    let ignored = expiry.ignored_cutoffs.iter().flat_map(ExpiryCutoffs::iter);
+    ignored
+        .filter(|(prefix, cutoff)| *cutoff > expiry.cutoffs.of_subject(prefix))
+        .collect()
+}
+
 fn describe(cutoffs: &ExpiryCutoffs) -> String {
     let parts = cutoffs
         .iter()
         .map(|(prefix, cutoff)| format!("{prefix:?} up to operation {cutoff}"));
     parts.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_promises_no_prefix_that_holes_keep_expired() {
+        let cutoffs = |json: &str| serde_json::from_str::<ExpiryCutoffs>(json).unwrap();
+        let expiry = RestoredExpiry {
+            cutoffs: cutoffs(r#"{"a/": 5, "b/": 5}"#),
+            ignored_cutoffs: Some(cutoffs(r#"{"a/": 5, "b/": 9}"#)),
+            ..Default::default()
+        };
+        assert_eq!(lowered_cutoffs(&expiry), cutoffs(r#"{"b/": 9}"#));
+    }
 }
