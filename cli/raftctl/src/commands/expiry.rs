@@ -169,6 +169,7 @@ impl ExpiryRuleView {
 
     fn row(&self) -> Vec<String> {
         let next = match (&self.next_time, self.next_operations) {
+            _ if self.held_back_by.is_some() => "held back".to_owned(),
             (Some(time), Some(count)) => format!("{} at {time}", text::count(count, "operation")),
             (Some(time), None) => format!("at {time}"),
             (None, _) => "-".to_owned(),
@@ -201,10 +202,32 @@ impl ExpiryRuleView {
         }
         if self.unfinished_operations > 0 {
             notes.push(format!(
-                "The second age of {prefix} has removed {} that a consumer had not finished.",
+                "The second age of {prefix} has removed {} that a consumer had not finished, counted once for each such consumer.",
                 text::count(self.unfinished_operations, "operation")
             ));
         }
         notes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_proto::v1::ExpiryHold;
+
+    use super::*;
+
+    #[test]
+    fn rule_that_is_held_back_promises_no_time() {
+        let next = |hold: Option<ExpiryHold>| {
+            let view = ExpiryRuleView::of(PrefixExpiry {
+                next_time_micros: 1_800_000_000_000_000,
+                next_operations: Some(1),
+                hold,
+                ..Default::default()
+            });
+            view.row().pop().unwrap()
+        };
+        assert!(next(None).starts_with("1 operation at 2027-"));
+        assert_eq!(next(Some(ExpiryHold::default())), "held back");
     }
 }
