@@ -56,7 +56,7 @@ fn of_prefix(rule: &PrefixExpiry) -> Option<HealthFinding> {
             rule,
             "waits because the leader has started recently or the time of the log has jumped",
         )),
-        PrefixExpiryState::Active => held_back(rule),
+        PrefixExpiryState::Active => held_back(rule).or_else(|| mistyped_prefix(rule)),
         PrefixExpiryState::TooManyPrefixes => Some(blocked(
             format!(
                 "The rule --expire {:?} cannot act, because operations of 256 other prefixes have expired",
@@ -133,6 +133,20 @@ fn held_back(rule: &PrefixExpiry) -> Option<HealthFinding> {
         next: format!(
             "see `raftctl consumer show {consumer}`; if you can lose its pending work, delete the consumer"
         ),
+    })
+}
+
+/// Subjects may have wildcards and spaces, so such a prefix is a finding only while no operation has matched it.
+fn mistyped_prefix(rule: &PrefixExpiry) -> Option<HealthFinding> {
+    let prefix = rule.prefix.as_str();
+    let looks_mistyped = prefix.contains(['*', '>', '"', '\'']) || prefix.trim() != prefix;
+    let matches_nothing = rule.expired_through == 0 && rule.next_operations == Some(0);
+    (looks_mistyped && matches_nothing).then(|| HealthFinding {
+        impact: HealthFindingImpact::Notice,
+        ..blocked(
+            format!("The rule --expire {:?} matches no operation", rule.rule),
+            "a prefix is plain text, so write it without wildcards, quotes or spaces around it, as in jobs/=7d".to_owned(),
+        )
     })
 }
 
@@ -222,6 +236,27 @@ mod tests {
             })
             .contains("has not examined")
         );
+    }
+
+    #[test]
+    fn prefix_with_a_wildcard_is_a_finding_unless_it_has_matched() {
+        for (prefix, expired_through, operations, expected) in [
+            ("jobs/*", 0, 0, true),
+            ("jobs.>", 0, 0, true),
+            ("jobs/ ", 0, 0, true),
+            ("jobs/", 0, 0, false),
+            ("jobs/*", 3, 0, false),
+            ("jobs/*", 0, 1, false),
+        ] {
+            let rule = PrefixExpiry {
+                prefix: prefix.to_owned(),
+                state: PrefixExpiryState::Active.into(),
+                expired_through,
+                next_operations: Some(operations),
+                ..Default::default()
+            };
+            assert_eq!(of_prefix(&rule).is_some(), expected, "{rule:?}");
+        }
     }
 
     #[test]
