@@ -857,9 +857,26 @@ pub struct NodeStatus {
     /// Absent while the features of level 6 may be used, and from old versions.
     #[prost(message, optional, tag = "70")]
     pub feature_gate: ::core::option::Option<FeatureGateStatus>,
+    /// Names, for people, an archiver that is too old for the features that the cluster has used. Empty once a newer archiver has called, or 48
+    /// hours after the last call. Only the leader knows of all archivers.
+    #[prost(string, tag = "71")]
+    pub rejected_archiver: ::prost::alloc::string::String,
     /// Absent if the node has no --expire and knows of no cutoff, and from old versions.
     #[prost(message, optional, tag = "60")]
     pub expiry: ::core::option::Option<ExpiryStatus>,
+    /// Only from a leader whose replicator has found a schedule in the log.
+    #[prost(message, optional, tag = "80")]
+    pub schedules: ::core::option::Option<ScheduleStatus>,
+}
+/// The leader's progress in firing schedules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleStatus {
+    /// No pending schedule is later than this, rounded down. It also grows while the leader cannot search for due schedules.
+    #[prost(uint64, tag = "1")]
+    pub late_seconds: u64,
+    /// Why no schedule fires now: one line, for people, which says what to do. Empty if they fire, also during a backlog.
+    #[prost(string, tag = "2")]
+    pub obstacle: ::prost::alloc::string::String,
 }
 /// Expiry by prefix. The leader's rules apply, so other members report only configured_rules and grace_milliseconds.
 #[derive(Eq, Hash)]
@@ -1688,13 +1705,18 @@ pub struct AppendSubmission {
     #[prost(string, tag = "4")]
     pub idempotency_key: ::prost::alloc::string::String,
 }
+/// An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "\_" and "-".
+///
+/// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
+/// headers. To cancel it, the data are {"cancel":true}. A server that knows no schedules responds with INVALID_OPERATION, and without the
+/// key "schedules" in error_metadata.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewOperation {
     /// At least 1 byte.
     #[prost(bytes = "bytes", tag = "1")]
     pub data: ::prost::bytes::Bytes,
     /// What the operation is about, such as orders/42: up to 256 bytes without control characters. Empty: none. Subjects that begin with
-    /// "$" are reserved.
+    /// "$" are reserved, except those of schedules.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
     /// Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
@@ -1751,6 +1773,12 @@ pub struct SubmissionOutcome {
     pub not_compared: bool,
     #[prost(uint64, tag = "8")]
     pub term: u64,
+    /// If the submission's only operation sets a schedule: its due time, as Unix time in microseconds.
+    #[prost(uint64, tag = "9")]
+    pub due_time_micros: u64,
+    /// If the submission's only operation cancels a schedule: whether that was pending.
+    #[prost(bool, tag = "10")]
+    pub cancelled: bool,
 }
 /// As the fields of the same names in SubmitClientRequestResponse.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2671,6 +2699,8 @@ pub struct WatchRequest {
     pub skip_expired: bool,
     #[prost(uint64, optional, tag = "12")]
     pub expired_through: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "14")]
+    pub expiry_checksum: u64,
     /// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
     #[prost(bool, tag = "13")]
     pub with_holes: bool,
@@ -2702,6 +2732,8 @@ pub struct WatchResponse {
     /// As in ReadResponse.
     #[prost(uint64, tag = "8")]
     pub expired_through: u64,
+    #[prost(uint64, tag = "11")]
+    pub expiry_checksum: u64,
     /// In a message with holes: the last expired operation of each prefix. These cutoffs cover all holes of the message.
     #[prost(map = "string, uint64", tag = "9")]
     pub cutoffs: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
@@ -2743,6 +2775,10 @@ pub struct ReadRequest {
     /// expired up to this index, and fails if it could select a later one that has expired.
     #[prost(uint64, optional, tag = "10")]
     pub expired_through: ::core::option::Option<u64>,
+    /// With expired_through: expiry_checksum of the same response, or 0. The call then also fails at operations below that index which
+    /// another rule has expired since.
+    #[prost(uint64, tag = "11")]
+    pub expiry_checksum: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -2761,6 +2797,9 @@ pub struct ReadResponse {
     /// gaps, and a submission may be incomplete. Only with skip_expired can it rise after the first message.
     #[prost(uint64, tag = "5")]
     pub expired_through: u64,
+    /// Identifies the cutoffs that the filter overlaps, of which expired_through is only the highest. 0 if expired_through is 0.
+    #[prost(uint64, tag = "6")]
+    pub expiry_checksum: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadManyRequest {
@@ -2795,7 +2834,7 @@ pub struct ReadOutcome {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSubjectsRequest {
-    /// Only subjects that begin with this text. Empty: all subjects.
+    /// Only subjects that begin with this text. Empty: all subjects, except those that begin with "$schedule/".
     #[prost(string, tag = "1")]
     pub prefix: ::prost::alloc::string::String,
     /// Only subjects after this text in byte order: next of the previous page.
@@ -2814,6 +2853,10 @@ pub struct ListSubjectsRequest {
     /// Also return the latest operation of each subject.
     #[prost(bool, tag = "6")]
     pub with_operations: bool,
+    /// List pending schedules instead of subjects. with_operations has no effect then. Servers of version 0.4.0 ignore it: reject a response
+    /// without lists_schedules.
+    #[prost(enumeration = "ScheduleListing", tag = "7")]
+    pub schedules: i32,
 }
 /// At most 4 MiB.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2826,6 +2869,27 @@ pub struct ListSubjectsResponse {
     /// The page shows the log up to this index. A watch from the next index on continues without a gap.
     #[prost(uint64, tag = "3")]
     pub searched_through: u64,
+    /// In the byte order of SUBJECT#NAME.
+    #[prost(message, repeated, tag = "4")]
+    pub schedules: ::prost::alloc::vec::Vec<ListedSchedule>,
+    /// The page has schedules instead of subjects, as requested.
+    #[prost(bool, tag = "5")]
+    pub lists_schedules: bool,
+}
+/// A schedule that is pending.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListedSchedule {
+    /// The subject to which the operation will be appended.
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Unix time in microseconds.
+    #[prost(uint64, tag = "3")]
+    pub due_time_micros: u64,
+    /// The index of the operation that has set the schedule.
+    #[prost(uint64, tag = "4")]
+    pub index: u64,
 }
 /// A subject, with the index and the time of its latest operation.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2946,6 +3010,39 @@ pub struct ResultHashes {
     /// XXH3-64 of each result.
     #[prost(fixed64, repeated, tag = "2")]
     pub hashes: ::prost::alloc::vec::Vec<u64>,
+}
+/// The pending schedules that ListSubjects returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ScheduleListing {
+    /// None: the call lists subjects.
+    Unspecified = 0,
+    /// Those of all subjects that begin with prefix.
+    ByPrefix = 1,
+    /// Those of the subject that equals prefix.
+    BySubject = 2,
+}
+impl ScheduleListing {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SCHEDULE_LISTING_UNSPECIFIED",
+            Self::ByPrefix => "SCHEDULE_LISTING_BY_PREFIX",
+            Self::BySubject => "SCHEDULE_LISTING_BY_SUBJECT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SCHEDULE_LISTING_UNSPECIFIED" => Some(Self::Unspecified),
+            "SCHEDULE_LISTING_BY_PREFIX" => Some(Self::ByPrefix),
+            "SCHEDULE_LISTING_BY_SUBJECT" => Some(Self::BySubject),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
@@ -4146,6 +4243,9 @@ pub struct ConsumerCauses {
     /// The postponed queue with the lowest index.
     #[prost(message, optional, tag = "4")]
     pub oldest_postponed: ::core::option::Option<Queue>,
+    /// The queue with the lowest index that waits after a NACK with a delay and without an error.
+    #[prost(message, optional, tag = "5")]
+    pub oldest_delayed: ::core::option::Option<Queue>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeclareConsumerRequest {
@@ -5931,7 +6031,8 @@ pub struct EraseRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseResponse {
-    /// The index of the $erase operation; 0 after a dry run.
+    /// The index of the $erase operation; 0 after a dry run. If selected schedules have fired after through, further $erase operations select
+    /// the fired operations, and this is the index of the last.
     #[prost(uint64, tag = "1")]
     pub index: u64,
     /// The first operation that is selected, which may be a stub already; 0 if there is none.
@@ -5943,6 +6044,9 @@ pub struct EraseResponse {
     /// The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches.
     #[prost(bool, tag = "4")]
     pub covers_expired: bool,
+    /// The log may have schedules. Those of the selected subjects are selected too.
+    #[prost(bool, tag = "5")]
+    pub has_schedules: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetErasureRequest {
@@ -6434,7 +6538,7 @@ pub struct HistoryQuestion {
     pub to_index: u64,
     #[prost(oneof = "history_question::Selection", tags = "3, 4")]
     pub selection: ::core::option::Option<history_question::Selection>,
-    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7, 8, 9, 10, 11, 12, 15")]
     pub wanted: ::core::option::Option<history_question::Wanted>,
 }
 /// Nested message and enum types in `HistoryQuestion`.
@@ -6467,6 +6571,15 @@ pub mod history_question {
         /// The progress of this erasure, as HistoryPart.erasure, once to_index is committed. The selection does not matter.
         #[prost(message, tag = "10")]
         Erasure(super::GetErasureRequest),
+        /// The replicator's cutoffs, as HistoryPart.cutoffs, if it belongs to the cluster with this ID. Selection and indexes do not matter.
+        #[prost(fixed64, tag = "11")]
+        CutoffsInCluster(u64),
+        /// The operations from from_index on that schedules have fired which the $erase at to_index selects, as HistoryPart.indexes.
+        #[prost(bool, tag = "12")]
+        FiredBeforeErasure(bool),
+        /// The outcomes of these operations, as HistoryPart.schedule_outcomes, once they are committed. Selection and range do not matter.
+        #[prost(message, tag = "15")]
+        ScheduleOutcomes(super::ScheduleOperations),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6505,6 +6618,29 @@ pub struct HistoryPart {
     /// With this field, through_index is the index of the $erase operation, or 0 if there is none.
     #[prost(message, optional, tag = "6")]
     pub erasure: ::core::option::Option<MemberErasure>,
+    /// A JSON object with the last expired index of each prefix. Empty if there is none.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub cutoffs: ::prost::bytes::Bytes,
+    /// With range, the settings of schedules that the erasure has to select too. Otherwise fired operations.
+    #[prost(uint64, repeated, tag = "8")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "15")]
+    pub schedule_outcomes: ::prost::alloc::vec::Vec<ScheduleOperationOutcome>,
+}
+/// Operations that have set or cancelled schedules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleOperations {
+    /// At most 64.
+    #[prost(uint64, repeated, tag = "1")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
+}
+/// As the fields of the same names in SubmissionOutcome.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleOperationOutcome {
+    #[prost(uint64, tag = "1")]
+    pub due_time_micros: u64,
+    #[prost(bool, tag = "2")]
+    pub cancelled: bool,
 }
 /// Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6558,6 +6694,9 @@ pub struct ConsumerCall {
     /// The leader's commit index when the call arrived. The answer takes the operations up to it into account.
     #[prost(uint64, tag = "3")]
     pub commit_index: u64,
+    /// The memory limits and volumes of all members suffice for a pool of this many open queues. Absent from old versions.
+    #[prost(uint32, optional, tag = "30")]
+    pub affordable_pool_size: ::core::option::Option<u32>,
     #[prost(
         oneof = "consumer_call::Request",
         tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
@@ -6709,7 +6848,7 @@ pub struct LookUpSubjectsResponse {
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 30, 31"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -6752,6 +6891,9 @@ pub mod replicate_log_request {
         /// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
         #[prost(bool, tag = "30")]
         RejectOldArchivers(bool),
+        /// Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation.
+        #[prost(bytes, tag = "31")]
+        Cutoffs(::prost::bytes::Bytes),
     }
 }
 /// The first message of the stream.
@@ -6992,7 +7134,7 @@ pub struct ParkingReport {
 /// Lets the leader's replicator serve consumers, from feature level 4 on. An epoch lasts from begin until end, or the end of the stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersControl {
-    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7, 9, 8")]
+    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7, 9, 8, 10")]
     pub event: ::core::option::Option<consumers_control::Event>,
 }
 /// Nested message and enum types in `ConsumersControl`.
@@ -7026,6 +7168,9 @@ pub mod consumers_control {
         /// Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes.
         #[prost(uint64, tag = "8")]
         OpenGateLogTimeMicros(u64),
+        /// The response to a ScheduleBatch of the current epoch.
+        #[prost(message, tag = "10")]
+        SchedulesSettled(super::ScheduleBatchResponse),
     }
 }
 /// What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
@@ -7058,11 +7203,18 @@ pub struct ExpiryReviewRequest {
     /// No cutoff moves for this long, because the node has started recently or the time of the log has jumped.
     #[prost(uint64, tag = "4")]
     pub wait_micros: u64,
+    /// The review ends here. While the replicator's disk is full, this may be below the node's commit index.
     #[prost(uint64, tag = "5")]
     pub commit_index: u64,
     /// The node would append no $expire operation now.
     #[prost(bool, tag = "6")]
     pub blocked: bool,
+    /// The data of the last committed $expire operation, if that is after commit_index. Each rule has the time of its announcement.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub later_record: ::prost::bytes::Bytes,
+    /// The cutoffs that members have reported, encoded like HistoryPart.cutoffs.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub member_cutoffs: ::prost::bytes::Bytes,
 }
 #[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7072,6 +7224,63 @@ pub struct ExpiryReviewResponse {
     pub epoch: u64,
     #[prost(message, repeated, tag = "2")]
     pub prefixes: ::prost::alloc::vec::Vec<PrefixExpiry>,
+}
+/// The next due schedules. The replicator sends one batch at a time. An empty batch only asks for the time of the log.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScheduleBatch {
+    /// The node ignores the batches of earlier epochs.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Up to this committed operation, each schedule is the latest operation of its subject, and is not erased.
+    #[prost(uint64, tag = "2")]
+    pub read_through: u64,
+    /// At most 2,048, in the order in which they fire.
+    #[prost(message, repeated, tag = "3")]
+    pub firings: ::prost::alloc::vec::Vec<ScheduleBatchFiring>,
+    /// Instead of firings: a cursor that needs an operation of its own.
+    #[prost(message, optional, tag = "4")]
+    pub cursor: ::core::option::Option<ScheduleBatchCursor>,
+    /// No schedule before this time was pending at the last search. Absent before the first search of the epoch.
+    #[prost(uint64, optional, tag = "5")]
+    pub reached_time_micros: ::core::option::Option<u64>,
+    /// Why the last search has failed, if it has.
+    #[prost(enumeration = "ScheduleWalkObstacle", tag = "6")]
+    pub obstacle: i32,
+}
+/// The submission that fires one schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleBatchFiring {
+    #[prost(uint64, tag = "1")]
+    pub due_time_micros: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub submitter: ::prost::bytes::Bytes,
+    /// The marker and the operation in the encoding of the log, and their number.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub operations: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "4")]
+    pub count: u32,
+}
+/// The key at which the search for due schedules continues.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleBatchCursor {
+    #[prost(fixed64, tag = "1")]
+    pub cluster: u64,
+    #[prost(uint64, tag = "2")]
+    pub time_micros: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleBatchResponse {
+    /// The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded.
+    #[prost(uint64, tag = "1")]
+    pub settled: u64,
+    /// The time of the log, as Unix time in microseconds.
+    #[prost(uint64, tag = "2")]
+    pub time_micros: u64,
+    /// The last operation in the node's log at that time, which may be uncommitted.
+    #[prost(uint64, tag = "3")]
+    pub last_index: u64,
 }
 /// The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
 /// them. A later request replaces an earlier request. Sent only after a Progress with last_output.
@@ -7098,7 +7307,7 @@ pub struct EmittedOutputs {
 pub struct ReplicateLogResponse {
     #[prost(
         oneof = "replicate_log_response::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22, 23, 24, 25"
     )]
     pub message: ::core::option::Option<replicate_log_response::Message>,
 }
@@ -7133,6 +7342,9 @@ pub mod replicate_log_response {
         /// Only if the request headers of the stream contain raftlog-archiver-calls.
         #[prost(message, tag = "24")]
         ArchiverCall(super::ArchiverCall),
+        /// Only during an epoch of consumers, and once the log has a schedule.
+        #[prost(message, tag = "25")]
+        Schedules(super::ScheduleBatch),
     }
 }
 /// The latest call of an archiver that a process knows of.
@@ -7303,6 +7515,37 @@ pub struct QueryRefused {
     /// One line, for people.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ScheduleWalkObstacle {
+    Unspecified = 0,
+    /// The index of subjects lags, or has a gap.
+    NotIndexed = 1,
+    /// A read of the log has failed.
+    Unreadable = 2,
+}
+impl ScheduleWalkObstacle {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SCHEDULE_WALK_OBSTACLE_UNSPECIFIED",
+            Self::NotIndexed => "SCHEDULE_WALK_OBSTACLE_NOT_INDEXED",
+            Self::Unreadable => "SCHEDULE_WALK_OBSTACLE_UNREADABLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SCHEDULE_WALK_OBSTACLE_UNSPECIFIED" => Some(Self::Unspecified),
+            "SCHEDULE_WALK_OBSTACLE_NOT_INDEXED" => Some(Self::NotIndexed),
+            "SCHEDULE_WALK_OBSTACLE_UNREADABLE" => Some(Self::Unreadable),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -8485,6 +8728,9 @@ pub struct AppendEntriesResponse {
     /// The sender's replicator has last reported another executor than none, so the leader refuses erasures.
     #[prost(bool, tag = "20")]
     pub has_executor: bool,
+    /// The follower's memory limits and volumes suffice for a pool of this many open queues. Absent from old versions.
+    #[prost(uint32, optional, tag = "21")]
+    pub affordable_pool_size: ::core::option::Option<u32>,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

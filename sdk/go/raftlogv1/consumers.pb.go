@@ -1212,8 +1212,10 @@ type ConsumerCauses struct {
 	Unserved *ConsumerFilter `protobuf:"bytes,3,opt,name=unserved,proto3" json:"unserved,omitempty"`
 	// The postponed queue with the lowest index.
 	OldestPostponed *Queue `protobuf:"bytes,4,opt,name=oldest_postponed,json=oldestPostponed,proto3" json:"oldest_postponed,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The queue with the lowest index that waits after a NACK with a delay and without an error.
+	OldestDelayed *Queue `protobuf:"bytes,5,opt,name=oldest_delayed,json=oldestDelayed,proto3" json:"oldest_delayed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerCauses) Reset() {
@@ -1270,6 +1272,13 @@ func (x *ConsumerCauses) GetUnserved() *ConsumerFilter {
 func (x *ConsumerCauses) GetOldestPostponed() *Queue {
 	if x != nil {
 		return x.OldestPostponed
+	}
+	return nil
+}
+
+func (x *ConsumerCauses) GetOldestDelayed() *Queue {
+	if x != nil {
+		return x.OldestDelayed
 	}
 	return nil
 }
@@ -3119,12 +3128,13 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\n" +
 	"_scheduledB\x1f\n" +
 	"\x1d_requested_delay_millisecondsB\x13\n" +
-	"\x11_pending_runnable\"\xfa\x01\n" +
+	"\x11_pending_runnable\"\xb4\x02\n" +
 	"\x0eConsumerCauses\x128\n" +
 	"\x0eoldest_failing\x18\x01 \x01(\v2\x11.raftlog.v1.QueueR\roldestFailing\x128\n" +
 	"\x0elongest_leased\x18\x02 \x01(\v2\x11.raftlog.v1.QueueR\rlongestLeased\x126\n" +
 	"\bunserved\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\bunserved\x12<\n" +
-	"\x10oldest_postponed\x18\x04 \x01(\v2\x11.raftlog.v1.QueueR\x0foldestPostponed\"\x96\x01\n" +
+	"\x10oldest_postponed\x18\x04 \x01(\v2\x11.raftlog.v1.QueueR\x0foldestPostponed\x128\n" +
+	"\x0eoldest_delayed\x18\x05 \x01(\v2\x11.raftlog.v1.QueueR\roldestDelayed\"\x96\x01\n" +
 	"\x16DeclareConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x12\x16\n" +
@@ -3372,53 +3382,54 @@ var file_raftlog_v1_consumers_proto_depIdxs = []int32{
 	29, // 11: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
 	7,  // 12: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
 	29, // 13: raftlog.v1.ConsumerCauses.oldest_postponed:type_name -> raftlog.v1.Queue
-	6,  // 14: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
-	9,  // 15: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 16: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 17: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
-	7,  // 18: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
-	23, // 19: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
-	42, // 20: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
-	25, // 21: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
-	4,  // 22: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
-	5,  // 23: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
-	29, // 24: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
-	5,  // 25: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
-	8,  // 26: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
-	9,  // 27: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 28: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 29: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	13, // 30: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
-	15, // 31: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
-	17, // 32: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
-	19, // 33: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
-	21, // 34: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
-	24, // 35: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
-	27, // 36: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
-	30, // 37: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
-	32, // 38: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
-	34, // 39: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
-	36, // 40: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
-	38, // 41: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
-	40, // 42: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
-	14, // 43: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
-	16, // 44: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
-	18, // 45: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
-	20, // 46: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
-	22, // 47: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
-	26, // 48: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
-	28, // 49: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
-	31, // 50: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
-	33, // 51: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
-	35, // 52: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
-	37, // 53: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
-	39, // 54: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
-	41, // 55: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
-	43, // [43:56] is the sub-list for method output_type
-	30, // [30:43] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	29, // 14: raftlog.v1.ConsumerCauses.oldest_delayed:type_name -> raftlog.v1.Queue
+	6,  // 15: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
+	9,  // 16: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 17: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 18: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
+	7,  // 19: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
+	23, // 20: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
+	42, // 21: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
+	25, // 22: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
+	4,  // 23: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
+	5,  // 24: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
+	29, // 25: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
+	5,  // 26: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
+	8,  // 27: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
+	9,  // 28: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 29: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	9,  // 30: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	13, // 31: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
+	15, // 32: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
+	17, // 33: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
+	19, // 34: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
+	21, // 35: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
+	24, // 36: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
+	27, // 37: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
+	30, // 38: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
+	32, // 39: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
+	34, // 40: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
+	36, // 41: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
+	38, // 42: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
+	40, // 43: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
+	14, // 44: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
+	16, // 45: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
+	18, // 46: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
+	20, // 47: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
+	22, // 48: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
+	26, // 49: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
+	28, // 50: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
+	31, // 51: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
+	33, // 52: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
+	35, // 53: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
+	37, // 54: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
+	39, // 55: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
+	41, // 56: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
+	44, // [44:57] is the sub-list for method output_type
+	31, // [31:44] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_consumers_proto_init() }

@@ -166,7 +166,8 @@ func (x *EraseRequest) GetDryRun() bool {
 
 type EraseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The index of the $erase operation; 0 after a dry run.
+	// The index of the $erase operation; 0 after a dry run. If selected schedules have fired after through, further $erase operations select
+	// the fired operations, and this is the index of the last.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// The first operation that is selected, which may be a stub already; 0 if there is none.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
@@ -174,6 +175,8 @@ type EraseResponse struct {
 	Through uint64 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"`
 	// The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches.
 	CoversExpired bool `protobuf:"varint,4,opt,name=covers_expired,json=coversExpired,proto3" json:"covers_expired,omitempty"`
+	// The log may have schedules. Those of the selected subjects are selected too.
+	HasSchedules  bool `protobuf:"varint,5,opt,name=has_schedules,json=hasSchedules,proto3" json:"has_schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -232,6 +235,13 @@ func (x *EraseResponse) GetThrough() uint64 {
 func (x *EraseResponse) GetCoversExpired() bool {
 	if x != nil {
 		return x.CoversExpired
+	}
+	return false
+}
+
+func (x *EraseResponse) GetHasSchedules() bool {
+	if x != nil {
+		return x.HasSchedules
 	}
 	return false
 }
@@ -435,13 +445,14 @@ const file_raftlog_v1_erasures_proto_rawDesc = "" +
 	"\rbefore_micros\x18\x04 \x01(\x04H\x00R\fbeforeMicros\x88\x01\x01\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x17\n" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\x10\n" +
-	"\x0e_before_micros\"\x87\x01\n" +
+	"\x0e_before_micros\"\xac\x01\n" +
 	"\rEraseResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12\x18\n" +
 	"\athrough\x18\x03 \x01(\x04R\athrough\x12%\n" +
-	"\x0ecovers_expired\x18\x04 \x01(\bR\rcoversExpired\"?\n" +
+	"\x0ecovers_expired\x18\x04 \x01(\bR\rcoversExpired\x12#\n" +
+	"\rhas_schedules\x18\x05 \x01(\bR\fhasSchedules\"?\n" +
 	"\x11GetErasureRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05hurry\x18\x02 \x01(\bR\x05hurry\"s\n" +

@@ -20,6 +20,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The pending schedules that ListSubjects returns.
+type ScheduleListing int32
+
+const (
+	// None: the call lists subjects.
+	ScheduleListing_SCHEDULE_LISTING_UNSPECIFIED ScheduleListing = 0
+	// Those of all subjects that begin with prefix.
+	ScheduleListing_SCHEDULE_LISTING_BY_PREFIX ScheduleListing = 1
+	// Those of the subject that equals prefix.
+	ScheduleListing_SCHEDULE_LISTING_BY_SUBJECT ScheduleListing = 2
+)
+
+// Enum value maps for ScheduleListing.
+var (
+	ScheduleListing_name = map[int32]string{
+		0: "SCHEDULE_LISTING_UNSPECIFIED",
+		1: "SCHEDULE_LISTING_BY_PREFIX",
+		2: "SCHEDULE_LISTING_BY_SUBJECT",
+	}
+	ScheduleListing_value = map[string]int32{
+		"SCHEDULE_LISTING_UNSPECIFIED": 0,
+		"SCHEDULE_LISTING_BY_PREFIX":   1,
+		"SCHEDULE_LISTING_BY_SUBJECT":  2,
+	}
+)
+
+func (x ScheduleListing) Enum() *ScheduleListing {
+	p := new(ScheduleListing)
+	*p = x
+	return p
+}
+
+func (x ScheduleListing) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ScheduleListing) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_operation_log_proto_enumTypes[0].Descriptor()
+}
+
+func (ScheduleListing) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_operation_log_proto_enumTypes[0]
+}
+
+func (x ScheduleListing) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ScheduleListing.Descriptor instead.
+func (ScheduleListing) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{0}
+}
+
 type LoggedOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Index uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -207,6 +260,7 @@ type WatchRequest struct {
 	// As in ReadRequest.
 	SkipExpired    bool    `protobuf:"varint,11,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
 	ExpiredThrough *uint64 `protobuf:"varint,12,opt,name=expired_through,json=expiredThrough,proto3,oneof" json:"expired_through,omitempty"`
+	ExpiryChecksum uint64  `protobuf:"varint,14,opt,name=expiry_checksum,json=expiryChecksum,proto3" json:"expiry_checksum,omitempty"`
 	// For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index.
 	WithHoles     bool `protobuf:"varint,13,opt,name=with_holes,json=withHoles,proto3" json:"with_holes,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -327,6 +381,13 @@ func (x *WatchRequest) GetExpiredThrough() uint64 {
 	return 0
 }
 
+func (x *WatchRequest) GetExpiryChecksum() uint64 {
+	if x != nil {
+		return x.ExpiryChecksum
+	}
+	return 0
+}
+
 func (x *WatchRequest) GetWithHoles() bool {
 	if x != nil {
 		return x.WithHoles
@@ -353,6 +414,7 @@ type WatchResponse struct {
 	AwaitsLeader bool `protobuf:"varint,7,opt,name=awaits_leader,json=awaitsLeader,proto3" json:"awaits_leader,omitempty"`
 	// As in ReadResponse.
 	ExpiredThrough uint64 `protobuf:"varint,8,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	ExpiryChecksum uint64 `protobuf:"varint,11,opt,name=expiry_checksum,json=expiryChecksum,proto3" json:"expiry_checksum,omitempty"`
 	// In a message with holes: the last expired operation of each prefix. These cutoffs cover all holes of the message.
 	Cutoffs map[string]uint64 `protobuf:"bytes,9,rep,name=cutoffs,proto3" json:"cutoffs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Rises whenever more operations expire. A cache of earlier messages is outdated then.
@@ -447,6 +509,13 @@ func (x *WatchResponse) GetExpiredThrough() uint64 {
 	return 0
 }
 
+func (x *WatchResponse) GetExpiryChecksum() uint64 {
+	if x != nil {
+		return x.ExpiryChecksum
+	}
+	return 0
+}
+
 func (x *WatchResponse) GetCutoffs() map[string]uint64 {
 	if x != nil {
 		return x.Cutoffs
@@ -485,6 +554,9 @@ type ReadRequest struct {
 	// To continue an earlier call: expired_through of its first response, even if that is 0. The call passes over operations that have
 	// expired up to this index, and fails if it could select a later one that has expired.
 	ExpiredThrough *uint64 `protobuf:"varint,10,opt,name=expired_through,json=expiredThrough,proto3,oneof" json:"expired_through,omitempty"`
+	// With expired_through: expiry_checksum of the same response, or 0. The call then also fails at operations below that index which
+	// another rule has expired since.
+	ExpiryChecksum uint64 `protobuf:"varint,11,opt,name=expiry_checksum,json=expiryChecksum,proto3" json:"expiry_checksum,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -589,6 +661,13 @@ func (x *ReadRequest) GetExpiredThrough() uint64 {
 	return 0
 }
 
+func (x *ReadRequest) GetExpiryChecksum() uint64 {
+	if x != nil {
+		return x.ExpiryChecksum
+	}
+	return 0
+}
+
 type ReadResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Operations  []*LoggedOperation     `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
@@ -601,6 +680,8 @@ type ReadResponse struct {
 	// If not 0, the result may lack operations up to this index, because they have expired. The indexes of a call without a filter then have
 	// gaps, and a submission may be incomplete. Only with skip_expired can it rise after the first message.
 	ExpiredThrough uint64 `protobuf:"varint,5,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	// Identifies the cutoffs that the filter overlaps, of which expired_through is only the highest. 0 if expired_through is 0.
+	ExpiryChecksum uint64 `protobuf:"varint,6,opt,name=expiry_checksum,json=expiryChecksum,proto3" json:"expiry_checksum,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -666,6 +747,13 @@ func (x *ReadResponse) GetSinceIndex() uint64 {
 func (x *ReadResponse) GetExpiredThrough() uint64 {
 	if x != nil {
 		return x.ExpiredThrough
+	}
+	return 0
+}
+
+func (x *ReadResponse) GetExpiryChecksum() uint64 {
+	if x != nil {
+		return x.ExpiryChecksum
 	}
 	return 0
 }
@@ -844,7 +932,7 @@ func (x *ReadOutcome) GetDetails() []byte {
 
 type ListSubjectsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only subjects that begin with this text. Empty: all subjects.
+	// Only subjects that begin with this text. Empty: all subjects, except those that begin with "$schedule/".
 	Prefix string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only subjects after this text in byte order: next of the previous page.
 	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
@@ -857,8 +945,11 @@ type ListSubjectsRequest struct {
 	ToIndex uint64 `protobuf:"varint,5,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
 	// Also return the latest operation of each subject.
 	WithOperations bool `protobuf:"varint,6,opt,name=with_operations,json=withOperations,proto3" json:"with_operations,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// List pending schedules instead of subjects. with_operations has no effect then. Servers of version 0.4.0 ignore it: reject a response
+	// without lists_schedules.
+	Schedules     ScheduleListing `protobuf:"varint,7,opt,name=schedules,proto3,enum=raftlog.v1.ScheduleListing" json:"schedules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListSubjectsRequest) Reset() {
@@ -933,6 +1024,13 @@ func (x *ListSubjectsRequest) GetWithOperations() bool {
 	return false
 }
 
+func (x *ListSubjectsRequest) GetSchedules() ScheduleListing {
+	if x != nil {
+		return x.Schedules
+	}
+	return ScheduleListing_SCHEDULE_LISTING_UNSPECIFIED
+}
+
 // At most 4 MiB.
 type ListSubjectsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -941,8 +1039,12 @@ type ListSubjectsResponse struct {
 	Next string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
 	// The page shows the log up to this index. A watch from the next index on continues without a gap.
 	SearchedThrough uint64 `protobuf:"varint,3,opt,name=searched_through,json=searchedThrough,proto3" json:"searched_through,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// In the byte order of SUBJECT#NAME.
+	Schedules []*ListedSchedule `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	// The page has schedules instead of subjects, as requested.
+	ListsSchedules bool `protobuf:"varint,5,opt,name=lists_schedules,json=listsSchedules,proto3" json:"lists_schedules,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListSubjectsResponse) Reset() {
@@ -996,6 +1098,92 @@ func (x *ListSubjectsResponse) GetSearchedThrough() uint64 {
 	return 0
 }
 
+func (x *ListSubjectsResponse) GetSchedules() []*ListedSchedule {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+func (x *ListSubjectsResponse) GetListsSchedules() bool {
+	if x != nil {
+		return x.ListsSchedules
+	}
+	return false
+}
+
+// A schedule that is pending.
+type ListedSchedule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subject to which the operation will be appended.
+	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Unix time in microseconds.
+	DueTimeMicros uint64 `protobuf:"varint,3,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
+	// The index of the operation that has set the schedule.
+	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedSchedule) Reset() {
+	*x = ListedSchedule{}
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedSchedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedSchedule) ProtoMessage() {}
+
+func (x *ListedSchedule) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedSchedule.ProtoReflect.Descriptor instead.
+func (*ListedSchedule) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListedSchedule) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *ListedSchedule) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListedSchedule) GetDueTimeMicros() uint64 {
+	if x != nil {
+		return x.DueTimeMicros
+	}
+	return 0
+}
+
+func (x *ListedSchedule) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 // A subject, with the index and the time of its latest operation.
 type ListedSubject struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1011,7 +1199,7 @@ type ListedSubject struct {
 
 func (x *ListedSubject) Reset() {
 	*x = ListedSubject{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1211,7 @@ func (x *ListedSubject) String() string {
 func (*ListedSubject) ProtoMessage() {}
 
 func (x *ListedSubject) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1224,7 @@ func (x *ListedSubject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedSubject.ProtoReflect.Descriptor instead.
 func (*ListedSubject) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListedSubject) GetSubject() string {
@@ -1078,7 +1266,7 @@ type GetLogStatusRequest struct {
 
 func (x *GetLogStatusRequest) Reset() {
 	*x = GetLogStatusRequest{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1278,7 @@ func (x *GetLogStatusRequest) String() string {
 func (*GetLogStatusRequest) ProtoMessage() {}
 
 func (x *GetLogStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1291,7 @@ func (x *GetLogStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLogStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetLogStatusRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetLogStatusRequest) GetScrub() bool {
@@ -1134,7 +1322,7 @@ type ScrubStatus struct {
 
 func (x *ScrubStatus) Reset() {
 	*x = ScrubStatus{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1334,7 @@ func (x *ScrubStatus) String() string {
 func (*ScrubStatus) ProtoMessage() {}
 
 func (x *ScrubStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1347,7 @@ func (x *ScrubStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatus.ProtoReflect.Descriptor instead.
 func (*ScrubStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ScrubStatus) GetFinished() uint64 {
@@ -1245,7 +1433,7 @@ type GetLogStatusResponse struct {
 
 func (x *GetLogStatusResponse) Reset() {
 	*x = GetLogStatusResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1445,7 @@ func (x *GetLogStatusResponse) String() string {
 func (*GetLogStatusResponse) ProtoMessage() {}
 
 func (x *GetLogStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1458,7 @@ func (x *GetLogStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLogStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetLogStatusResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetLogStatusResponse) GetClusterId() uint64 {
@@ -1381,7 +1569,7 @@ type GetResultHashesRequest struct {
 
 func (x *GetResultHashesRequest) Reset() {
 	*x = GetResultHashesRequest{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[14]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1581,7 @@ func (x *GetResultHashesRequest) String() string {
 func (*GetResultHashesRequest) ProtoMessage() {}
 
 func (x *GetResultHashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[14]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1594,7 @@ func (x *GetResultHashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultHashesRequest.ProtoReflect.Descriptor instead.
 func (*GetResultHashesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetResultHashesRequest) GetFromIndex() uint64 {
@@ -1434,7 +1622,7 @@ type GetResultHashesResponse struct {
 
 func (x *GetResultHashesResponse) Reset() {
 	*x = GetResultHashesResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[15]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1446,7 +1634,7 @@ func (x *GetResultHashesResponse) String() string {
 func (*GetResultHashesResponse) ProtoMessage() {}
 
 func (x *GetResultHashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[15]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1647,7 @@ func (x *GetResultHashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultHashesResponse.ProtoReflect.Descriptor instead.
 func (*GetResultHashesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetResultHashesResponse) GetClusterId() uint64 {
@@ -1509,7 +1697,7 @@ type ResultHashes struct {
 
 func (x *ResultHashes) Reset() {
 	*x = ResultHashes{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[16]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1709,7 @@ func (x *ResultHashes) String() string {
 func (*ResultHashes) ProtoMessage() {}
 
 func (x *ResultHashes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[16]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1722,7 @@ func (x *ResultHashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultHashes.ProtoReflect.Descriptor instead.
 func (*ResultHashes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResultHashes) GetFirstIndex() uint64 {
@@ -1575,7 +1763,7 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x12expired_operations\x18\r \x01(\x04R\x11expiredOperations\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x04\n" +
 	"\fWatchRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12#\n" +
@@ -1591,10 +1779,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x10subject_prefixes\x18\b \x03(\tR\x0fsubjectPrefixes\x12!\n" +
 	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\x12!\n" +
 	"\fskip_expired\x18\v \x01(\bR\vskipExpired\x12,\n" +
-	"\x0fexpired_through\x18\f \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01\x12\x1d\n" +
+	"\x0fexpired_through\x18\f \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01\x12'\n" +
+	"\x0fexpiry_checksum\x18\x0e \x01(\x04R\x0eexpiryChecksum\x12\x1d\n" +
 	"\n" +
 	"with_holes\x18\r \x01(\bR\twithHolesB\x12\n" +
-	"\x10_expired_through\"\x94\x04\n" +
+	"\x10_expired_through\"\xbd\x04\n" +
 	"\rWatchResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1606,14 +1795,15 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"sinceIndex\x12!\n" +
 	"\flast_erasure\x18\x06 \x01(\x04R\vlastErasure\x12#\n" +
 	"\rawaits_leader\x18\a \x01(\bR\fawaitsLeader\x12'\n" +
-	"\x0fexpired_through\x18\b \x01(\x04R\x0eexpiredThrough\x12@\n" +
+	"\x0fexpired_through\x18\b \x01(\x04R\x0eexpiredThrough\x12'\n" +
+	"\x0fexpiry_checksum\x18\v \x01(\x04R\x0eexpiryChecksum\x12@\n" +
 	"\acutoffs\x18\t \x03(\v2&.raftlog.v1.WatchResponse.CutoffsEntryR\acutoffs\x12+\n" +
 	"\x11expiry_generation\x18\n" +
 	" \x01(\x04R\x10expiryGeneration\x1a:\n" +
 	"\fCutoffsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x13\n" +
-	"\x11_searched_through\"\xe1\x02\n" +
+	"\x11_searched_through\"\x8a\x03\n" +
 	"\vReadRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -1627,8 +1817,9 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fsince_micros\x18\b \x01(\x04R\vsinceMicros\x12!\n" +
 	"\fskip_expired\x18\t \x01(\bR\vskipExpired\x12,\n" +
 	"\x0fexpired_through\x18\n" +
-	" \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01B\x12\n" +
-	"\x10_expired_through\"\xfd\x01\n" +
+	" \x01(\x04H\x00R\x0eexpiredThrough\x88\x01\x01\x12'\n" +
+	"\x0fexpiry_checksum\x18\v \x01(\x04R\x0eexpiryChecksumB\x12\n" +
+	"\x10_expired_through\"\xa6\x02\n" +
 	"\fReadResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1637,7 +1828,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x10searched_through\x18\x03 \x01(\x04H\x00R\x0fsearchedThrough\x88\x01\x01\x12\x1f\n" +
 	"\vsince_index\x18\x04 \x01(\x04R\n" +
 	"sinceIndex\x12'\n" +
-	"\x0fexpired_through\x18\x05 \x01(\x04R\x0eexpiredThroughB\x13\n" +
+	"\x0fexpired_through\x18\x05 \x01(\x04R\x0eexpiredThrough\x12'\n" +
+	"\x0fexpiry_checksum\x18\x06 \x01(\x04R\x0eexpiryChecksumB\x13\n" +
 	"\x11_searched_through\"@\n" +
 	"\x0fReadManyRequest\x12-\n" +
 	"\x05reads\x18\x01 \x03(\v2\x17.raftlog.v1.ReadRequestR\x05reads\"G\n" +
@@ -1648,7 +1840,7 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fneeds_stream\x18\x02 \x01(\bR\vneedsStream\x12\x12\n" +
 	"\x04code\x18\x03 \x01(\x05R\x04code\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x18\n" +
-	"\adetails\x18\x05 \x01(\fR\adetails\"\xbc\x01\n" +
+	"\adetails\x18\x05 \x01(\fR\adetails\"\xf7\x01\n" +
 	"\x13ListSubjectsRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
@@ -1656,11 +1848,19 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\n" +
 	"from_index\x18\x04 \x01(\x04R\tfromIndex\x12\x19\n" +
 	"\bto_index\x18\x05 \x01(\x04R\atoIndex\x12'\n" +
-	"\x0fwith_operations\x18\x06 \x01(\bR\x0ewithOperations\"\x8c\x01\n" +
+	"\x0fwith_operations\x18\x06 \x01(\bR\x0ewithOperations\x129\n" +
+	"\tschedules\x18\a \x01(\x0e2\x1b.raftlog.v1.ScheduleListingR\tschedules\"\xef\x01\n" +
 	"\x14ListSubjectsResponse\x125\n" +
 	"\bsubjects\x18\x01 \x03(\v2\x19.raftlog.v1.ListedSubjectR\bsubjects\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\x12)\n" +
-	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\"\x9b\x01\n" +
+	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\x128\n" +
+	"\tschedules\x18\x04 \x03(\v2\x1a.raftlog.v1.ListedScheduleR\tschedules\x12'\n" +
+	"\x0flists_schedules\x18\x05 \x01(\bR\x0elistsSchedules\"|\n" +
+	"\x0eListedSchedule\x12\x18\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12&\n" +
+	"\x0fdue_time_micros\x18\x03 \x01(\x04R\rdueTimeMicros\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\x9b\x01\n" +
 	"\rListedSubject\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1f\n" +
@@ -1710,7 +1910,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fResultHashes\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x16\n" +
-	"\x06hashes\x18\x02 \x03(\x06R\x06hashes2\xf8\x02\n" +
+	"\x06hashes\x18\x02 \x03(\x06R\x06hashes*t\n" +
+	"\x0fScheduleListing\x12 \n" +
+	"\x1cSCHEDULE_LISTING_UNSPECIFIED\x10\x00\x12\x1e\n" +
+	"\x1aSCHEDULE_LISTING_BY_PREFIX\x10\x01\x12\x1f\n" +
+	"\x1bSCHEDULE_LISTING_BY_SUBJECT\x10\x022\xf8\x02\n" +
 	"\fOperationLog\x12>\n" +
 	"\x05Watch\x12\x18.raftlog.v1.WatchRequest\x1a\x19.raftlog.v1.WatchResponse0\x01\x12;\n" +
 	"\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12E\n" +
@@ -1733,57 +1937,62 @@ func file_raftlog_v1_operation_log_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_operation_log_proto_rawDescData
 }
 
-var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_raftlog_v1_operation_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_raftlog_v1_operation_log_proto_goTypes = []any{
-	(*LoggedOperation)(nil),         // 0: raftlog.v1.LoggedOperation
-	(*WatchRequest)(nil),            // 1: raftlog.v1.WatchRequest
-	(*WatchResponse)(nil),           // 2: raftlog.v1.WatchResponse
-	(*ReadRequest)(nil),             // 3: raftlog.v1.ReadRequest
-	(*ReadResponse)(nil),            // 4: raftlog.v1.ReadResponse
-	(*ReadManyRequest)(nil),         // 5: raftlog.v1.ReadManyRequest
-	(*ReadManyResponse)(nil),        // 6: raftlog.v1.ReadManyResponse
-	(*ReadOutcome)(nil),             // 7: raftlog.v1.ReadOutcome
-	(*ListSubjectsRequest)(nil),     // 8: raftlog.v1.ListSubjectsRequest
-	(*ListSubjectsResponse)(nil),    // 9: raftlog.v1.ListSubjectsResponse
-	(*ListedSubject)(nil),           // 10: raftlog.v1.ListedSubject
-	(*GetLogStatusRequest)(nil),     // 11: raftlog.v1.GetLogStatusRequest
-	(*ScrubStatus)(nil),             // 12: raftlog.v1.ScrubStatus
-	(*GetLogStatusResponse)(nil),    // 13: raftlog.v1.GetLogStatusResponse
-	(*GetResultHashesRequest)(nil),  // 14: raftlog.v1.GetResultHashesRequest
-	(*GetResultHashesResponse)(nil), // 15: raftlog.v1.GetResultHashesResponse
-	(*ResultHashes)(nil),            // 16: raftlog.v1.ResultHashes
-	nil,                             // 17: raftlog.v1.LoggedOperation.HeadersEntry
-	nil,                             // 18: raftlog.v1.WatchResponse.CutoffsEntry
+	(ScheduleListing)(0),            // 0: raftlog.v1.ScheduleListing
+	(*LoggedOperation)(nil),         // 1: raftlog.v1.LoggedOperation
+	(*WatchRequest)(nil),            // 2: raftlog.v1.WatchRequest
+	(*WatchResponse)(nil),           // 3: raftlog.v1.WatchResponse
+	(*ReadRequest)(nil),             // 4: raftlog.v1.ReadRequest
+	(*ReadResponse)(nil),            // 5: raftlog.v1.ReadResponse
+	(*ReadManyRequest)(nil),         // 6: raftlog.v1.ReadManyRequest
+	(*ReadManyResponse)(nil),        // 7: raftlog.v1.ReadManyResponse
+	(*ReadOutcome)(nil),             // 8: raftlog.v1.ReadOutcome
+	(*ListSubjectsRequest)(nil),     // 9: raftlog.v1.ListSubjectsRequest
+	(*ListSubjectsResponse)(nil),    // 10: raftlog.v1.ListSubjectsResponse
+	(*ListedSchedule)(nil),          // 11: raftlog.v1.ListedSchedule
+	(*ListedSubject)(nil),           // 12: raftlog.v1.ListedSubject
+	(*GetLogStatusRequest)(nil),     // 13: raftlog.v1.GetLogStatusRequest
+	(*ScrubStatus)(nil),             // 14: raftlog.v1.ScrubStatus
+	(*GetLogStatusResponse)(nil),    // 15: raftlog.v1.GetLogStatusResponse
+	(*GetResultHashesRequest)(nil),  // 16: raftlog.v1.GetResultHashesRequest
+	(*GetResultHashesResponse)(nil), // 17: raftlog.v1.GetResultHashesResponse
+	(*ResultHashes)(nil),            // 18: raftlog.v1.ResultHashes
+	nil,                             // 19: raftlog.v1.LoggedOperation.HeadersEntry
+	nil,                             // 20: raftlog.v1.WatchResponse.CutoffsEntry
 }
 var file_raftlog_v1_operation_log_proto_depIdxs = []int32{
-	17, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
-	0,  // 1: raftlog.v1.WatchResponse.operations:type_name -> raftlog.v1.LoggedOperation
-	18, // 2: raftlog.v1.WatchResponse.cutoffs:type_name -> raftlog.v1.WatchResponse.CutoffsEntry
-	0,  // 3: raftlog.v1.ReadResponse.operations:type_name -> raftlog.v1.LoggedOperation
-	3,  // 4: raftlog.v1.ReadManyRequest.reads:type_name -> raftlog.v1.ReadRequest
-	7,  // 5: raftlog.v1.ReadManyResponse.outcomes:type_name -> raftlog.v1.ReadOutcome
-	4,  // 6: raftlog.v1.ReadOutcome.response:type_name -> raftlog.v1.ReadResponse
-	10, // 7: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
-	0,  // 8: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
-	12, // 9: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
-	16, // 10: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
-	1,  // 11: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
-	3,  // 12: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
-	5,  // 13: raftlog.v1.OperationLog.ReadMany:input_type -> raftlog.v1.ReadManyRequest
-	8,  // 14: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
-	11, // 15: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
-	14, // 16: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
-	2,  // 17: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
-	4,  // 18: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
-	6,  // 19: raftlog.v1.OperationLog.ReadMany:output_type -> raftlog.v1.ReadManyResponse
-	9,  // 20: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
-	13, // 21: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
-	15, // 22: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
-	17, // [17:23] is the sub-list for method output_type
-	11, // [11:17] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	19, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
+	1,  // 1: raftlog.v1.WatchResponse.operations:type_name -> raftlog.v1.LoggedOperation
+	20, // 2: raftlog.v1.WatchResponse.cutoffs:type_name -> raftlog.v1.WatchResponse.CutoffsEntry
+	1,  // 3: raftlog.v1.ReadResponse.operations:type_name -> raftlog.v1.LoggedOperation
+	4,  // 4: raftlog.v1.ReadManyRequest.reads:type_name -> raftlog.v1.ReadRequest
+	8,  // 5: raftlog.v1.ReadManyResponse.outcomes:type_name -> raftlog.v1.ReadOutcome
+	5,  // 6: raftlog.v1.ReadOutcome.response:type_name -> raftlog.v1.ReadResponse
+	0,  // 7: raftlog.v1.ListSubjectsRequest.schedules:type_name -> raftlog.v1.ScheduleListing
+	12, // 8: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
+	11, // 9: raftlog.v1.ListSubjectsResponse.schedules:type_name -> raftlog.v1.ListedSchedule
+	1,  // 10: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
+	14, // 11: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
+	18, // 12: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
+	2,  // 13: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
+	4,  // 14: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
+	6,  // 15: raftlog.v1.OperationLog.ReadMany:input_type -> raftlog.v1.ReadManyRequest
+	9,  // 16: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
+	13, // 17: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
+	16, // 18: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
+	3,  // 19: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
+	5,  // 20: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
+	7,  // 21: raftlog.v1.OperationLog.ReadMany:output_type -> raftlog.v1.ReadManyResponse
+	10, // 22: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
+	15, // 23: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
+	17, // 24: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
+	19, // [19:25] is the sub-list for method output_type
+	13, // [13:19] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_operation_log_proto_init() }
@@ -1800,13 +2009,14 @@ func file_raftlog_v1_operation_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_operation_log_proto_rawDesc), len(file_raftlog_v1_operation_log_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   19,
+			NumEnums:      1,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
 		GoTypes:           file_raftlog_v1_operation_log_proto_goTypes,
 		DependencyIndexes: file_raftlog_v1_operation_log_proto_depIdxs,
+		EnumInfos:         file_raftlog_v1_operation_log_proto_enumTypes,
 		MessageInfos:      file_raftlog_v1_operation_log_proto_msgTypes,
 	}.Build()
 	File_raftlog_v1_operation_log_proto = out.File

@@ -1217,12 +1217,17 @@ func (x *AppendSubmission) GetIdempotencyKey() string {
 	return ""
 }
 
+// An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "_" and "-".
+//
+// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
+// headers. To cancel it, the data are {"cancel":true}. A server that knows no schedules responds with INVALID_OPERATION, and without the
+// key "schedules" in error_metadata.
 type NewOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At least 1 byte.
 	Data []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	// What the operation is about, such as orders/42: up to 256 bytes without control characters. Empty: none. Subjects that begin with
-	// "$" are reserved.
+	// "$" are reserved, except those of schedules.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
 	Headers       map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1411,8 +1416,12 @@ type SubmissionOutcome struct {
 	// With WAIT_FOR_EXECUTED: one for each operation, once all are executed.
 	Results []*ExecutionResult `protobuf:"bytes,6,rep,name=results,proto3" json:"results,omitempty"`
 	// As in SubmitClientRequestResponse.
-	NotCompared   bool   `protobuf:"varint,7,opt,name=not_compared,json=notCompared,proto3" json:"not_compared,omitempty"`
-	Term          uint64 `protobuf:"varint,8,opt,name=term,proto3" json:"term,omitempty"`
+	NotCompared bool   `protobuf:"varint,7,opt,name=not_compared,json=notCompared,proto3" json:"not_compared,omitempty"`
+	Term        uint64 `protobuf:"varint,8,opt,name=term,proto3" json:"term,omitempty"`
+	// If the submission's only operation sets a schedule: its due time, as Unix time in microseconds.
+	DueTimeMicros uint64 `protobuf:"varint,9,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
+	// If the submission's only operation cancels a schedule: whether that was pending.
+	Cancelled     bool `protobuf:"varint,10,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1501,6 +1510,20 @@ func (x *SubmissionOutcome) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
+}
+
+func (x *SubmissionOutcome) GetDueTimeMicros() uint64 {
+	if x != nil {
+		return x.DueTimeMicros
+	}
+	return 0
+}
+
+func (x *SubmissionOutcome) GetCancelled() bool {
+	if x != nil {
+		return x.Cancelled
+	}
+	return false
 }
 
 // As the fields of the same names in SubmitClientRequestResponse.
@@ -1678,7 +1701,7 @@ const file_raftlog_v1_operations_proto_rawDesc = "" +
 	"\boutcomes\x18\x01 \x03(\v2\x1d.raftlog.v1.SubmissionOutcomeR\boutcomes\x12\x1f\n" +
 	"\vleader_node\x18\x02 \x01(\rR\n" +
 	"leaderNode\x12%\n" +
-	"\x0eleader_address\x18\x03 \x01(\tR\rleaderAddress\"\xa6\x03\n" +
+	"\x0eleader_address\x18\x03 \x01(\tR\rleaderAddress\"\xec\x03\n" +
 	"\x11SubmissionOutcome\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1f\n" +
@@ -1689,7 +1712,10 @@ const file_raftlog_v1_operations_proto_rawDesc = "" +
 	"\x0eerror_metadata\x18\x05 \x03(\v20.raftlog.v1.SubmissionOutcome.ErrorMetadataEntryR\rerrorMetadata\x125\n" +
 	"\aresults\x18\x06 \x03(\v2\x1b.raftlog.v1.ExecutionResultR\aresults\x12!\n" +
 	"\fnot_compared\x18\a \x01(\bR\vnotCompared\x12\x12\n" +
-	"\x04term\x18\b \x01(\x04R\x04term\x1a@\n" +
+	"\x04term\x18\b \x01(\x04R\x04term\x12&\n" +
+	"\x0fdue_time_micros\x18\t \x01(\x04R\rdueTimeMicros\x12\x1c\n" +
+	"\tcancelled\x18\n" +
+	" \x01(\bR\tcancelled\x1a@\n" +
 	"\x12ErrorMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x7f\n" +

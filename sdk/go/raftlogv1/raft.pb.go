@@ -778,9 +778,11 @@ type AppendEntriesResponse struct {
 	// uncommitted. 0 from versions without such a reserve.
 	ReservedBytes uint64 `protobuf:"varint,19,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	// The sender's replicator has last reported another executor than none, so the leader refuses erasures.
-	HasExecutor   bool `protobuf:"varint,20,opt,name=has_executor,json=hasExecutor,proto3" json:"has_executor,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HasExecutor bool `protobuf:"varint,20,opt,name=has_executor,json=hasExecutor,proto3" json:"has_executor,omitempty"`
+	// The follower's memory limits and volumes suffice for a pool of this many open queues. Absent from old versions.
+	AffordablePoolSize *uint32 `protobuf:"varint,21,opt,name=affordable_pool_size,json=affordablePoolSize,proto3,oneof" json:"affordable_pool_size,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *AppendEntriesResponse) Reset() {
@@ -951,6 +953,13 @@ func (x *AppendEntriesResponse) GetHasExecutor() bool {
 		return x.HasExecutor
 	}
 	return false
+}
+
+func (x *AppendEntriesResponse) GetAffordablePoolSize() uint32 {
+	if x != nil && x.AffordablePoolSize != nil {
+		return *x.AffordablePoolSize
+	}
+	return 0
 }
 
 // Where to look for the last common entry (Raft paper, section 5.3).
@@ -1976,7 +1985,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"ReadAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x0foperation_index\x18\x02 \x01(\x04R\x0eoperationIndex\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\bR\arefused\"\xbd\x06\n" +
+	"\arefused\x18\x03 \x01(\bR\arefused\"\x8d\a\n" +
 	"\x15AppendEntriesResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -1999,8 +2008,10 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\fexecutes_all\x18\x11 \x01(\bR\vexecutesAll\x12\x18\n" +
 	"\awatched\x18\x12 \x01(\bR\awatched\x12%\n" +
 	"\x0ereserved_bytes\x18\x13 \x01(\x04R\rreservedBytes\x12!\n" +
-	"\fhas_executor\x18\x14 \x01(\bR\vhasExecutorB\x18\n" +
-	"\x16_wants_snapshot_behind\"{\n" +
+	"\fhas_executor\x18\x14 \x01(\bR\vhasExecutor\x125\n" +
+	"\x14affordable_pool_size\x18\x15 \x01(\rH\x01R\x12affordablePoolSize\x88\x01\x01B\x18\n" +
+	"\x16_wants_snapshot_behindB\x17\n" +
+	"\x15_affordable_pool_size\"{\n" +
 	"\bConflict\x12,\n" +
 	"\x12previous_log_index\x18\x01 \x01(\x04R\x10previousLogIndex\x12$\n" +
 	"\x0ehint_log_index\x18\x02 \x01(\x04R\fhintLogIndex\x12\x1b\n" +

@@ -20,6 +20,57 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ScheduleWalkObstacle int32
+
+const (
+	ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_UNSPECIFIED ScheduleWalkObstacle = 0
+	// The index of subjects lags, or has a gap.
+	ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_NOT_INDEXED ScheduleWalkObstacle = 1
+	// A read of the log has failed.
+	ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_UNREADABLE ScheduleWalkObstacle = 2
+)
+
+// Enum value maps for ScheduleWalkObstacle.
+var (
+	ScheduleWalkObstacle_name = map[int32]string{
+		0: "SCHEDULE_WALK_OBSTACLE_UNSPECIFIED",
+		1: "SCHEDULE_WALK_OBSTACLE_NOT_INDEXED",
+		2: "SCHEDULE_WALK_OBSTACLE_UNREADABLE",
+	}
+	ScheduleWalkObstacle_value = map[string]int32{
+		"SCHEDULE_WALK_OBSTACLE_UNSPECIFIED": 0,
+		"SCHEDULE_WALK_OBSTACLE_NOT_INDEXED": 1,
+		"SCHEDULE_WALK_OBSTACLE_UNREADABLE":  2,
+	}
+)
+
+func (x ScheduleWalkObstacle) Enum() *ScheduleWalkObstacle {
+	p := new(ScheduleWalkObstacle)
+	*p = x
+	return p
+}
+
+func (x ScheduleWalkObstacle) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ScheduleWalkObstacle) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_replicator_proto_enumTypes[0].Descriptor()
+}
+
+func (ScheduleWalkObstacle) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_replicator_proto_enumTypes[0]
+}
+
+func (x ScheduleWalkObstacle) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ScheduleWalkObstacle.Descriptor instead.
+func (ScheduleWalkObstacle) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
+}
+
 type QueryRefusal int32
 
 const (
@@ -60,11 +111,11 @@ func (x QueryRefusal) String() string {
 }
 
 func (QueryRefusal) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_replicator_proto_enumTypes[0].Descriptor()
+	return file_raftlog_v1_replicator_proto_enumTypes[1].Descriptor()
 }
 
 func (QueryRefusal) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_replicator_proto_enumTypes[0]
+	return &file_raftlog_v1_replicator_proto_enumTypes[1]
 }
 
 func (x QueryRefusal) Number() protoreflect.EnumNumber {
@@ -73,7 +124,7 @@ func (x QueryRefusal) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueryRefusal.Descriptor instead.
 func (QueryRefusal) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{1}
 }
 
 type ReadOwnResultsRequest struct {
@@ -281,6 +332,9 @@ type HistoryQuestion struct {
 	//	*HistoryQuestion_Copy
 	//	*HistoryQuestion_ErasureRange
 	//	*HistoryQuestion_Erasure
+	//	*HistoryQuestion_CutoffsInCluster
+	//	*HistoryQuestion_FiredBeforeErasure
+	//	*HistoryQuestion_ScheduleOutcomes
 	Wanted        isHistoryQuestion_Wanted `protobuf_oneof:"wanted"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -416,6 +470,33 @@ func (x *HistoryQuestion) GetErasure() *GetErasureRequest {
 	return nil
 }
 
+func (x *HistoryQuestion) GetCutoffsInCluster() uint64 {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_CutoffsInCluster); ok {
+			return x.CutoffsInCluster
+		}
+	}
+	return 0
+}
+
+func (x *HistoryQuestion) GetFiredBeforeErasure() bool {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_FiredBeforeErasure); ok {
+			return x.FiredBeforeErasure
+		}
+	}
+	return false
+}
+
+func (x *HistoryQuestion) GetScheduleOutcomes() *ScheduleOperations {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_ScheduleOutcomes); ok {
+			return x.ScheduleOutcomes
+		}
+	}
+	return nil
+}
+
 type isHistoryQuestion_Selection interface {
 	isHistoryQuestion_Selection()
 }
@@ -467,6 +548,21 @@ type HistoryQuestion_Erasure struct {
 	Erasure *GetErasureRequest `protobuf:"bytes,10,opt,name=erasure,proto3,oneof"`
 }
 
+type HistoryQuestion_CutoffsInCluster struct {
+	// The replicator's cutoffs, as HistoryPart.cutoffs, if it belongs to the cluster with this ID. Selection and indexes do not matter.
+	CutoffsInCluster uint64 `protobuf:"fixed64,11,opt,name=cutoffs_in_cluster,json=cutoffsInCluster,proto3,oneof"`
+}
+
+type HistoryQuestion_FiredBeforeErasure struct {
+	// The operations from from_index on that schedules have fired which the $erase at to_index selects, as HistoryPart.indexes.
+	FiredBeforeErasure bool `protobuf:"varint,12,opt,name=fired_before_erasure,json=firedBeforeErasure,proto3,oneof"`
+}
+
+type HistoryQuestion_ScheduleOutcomes struct {
+	// The outcomes of these operations, as HistoryPart.schedule_outcomes, once they are committed. Selection and range do not matter.
+	ScheduleOutcomes *ScheduleOperations `protobuf:"bytes,15,opt,name=schedule_outcomes,json=scheduleOutcomes,proto3,oneof"`
+}
+
 func (*HistoryQuestion_OperationsBytes) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_Count) isHistoryQuestion_Wanted() {}
@@ -478,6 +574,12 @@ func (*HistoryQuestion_Copy) isHistoryQuestion_Wanted() {}
 func (*HistoryQuestion_ErasureRange) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_Erasure) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_CutoffsInCluster) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_FiredBeforeErasure) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_ScheduleOutcomes) isHistoryQuestion_Wanted() {}
 
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -575,9 +677,14 @@ type HistoryPart struct {
 	Copied *CopiedOperations `protobuf:"bytes,4,opt,name=copied,proto3" json:"copied,omitempty"`
 	Range  *EraseResponse    `protobuf:"bytes,5,opt,name=range,proto3" json:"range,omitempty"`
 	// With this field, through_index is the index of the $erase operation, or 0 if there is none.
-	Erasure       *MemberErasure `protobuf:"bytes,6,opt,name=erasure,proto3" json:"erasure,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Erasure *MemberErasure `protobuf:"bytes,6,opt,name=erasure,proto3" json:"erasure,omitempty"`
+	// A JSON object with the last expired index of each prefix. Empty if there is none.
+	Cutoffs []byte `protobuf:"bytes,7,opt,name=cutoffs,proto3" json:"cutoffs,omitempty"`
+	// With range, the settings of schedules that the erasure has to select too. Otherwise fired operations.
+	Indexes          []uint64                    `protobuf:"varint,8,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	ScheduleOutcomes []*ScheduleOperationOutcome `protobuf:"bytes,15,rep,name=schedule_outcomes,json=scheduleOutcomes,proto3" json:"schedule_outcomes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *HistoryPart) Reset() {
@@ -652,6 +759,126 @@ func (x *HistoryPart) GetErasure() *MemberErasure {
 	return nil
 }
 
+func (x *HistoryPart) GetCutoffs() []byte {
+	if x != nil {
+		return x.Cutoffs
+	}
+	return nil
+}
+
+func (x *HistoryPart) GetIndexes() []uint64 {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+func (x *HistoryPart) GetScheduleOutcomes() []*ScheduleOperationOutcome {
+	if x != nil {
+		return x.ScheduleOutcomes
+	}
+	return nil
+}
+
+// Operations that have set or cancelled schedules.
+type ScheduleOperations struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 64.
+	Indexes       []uint64 `protobuf:"varint,1,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleOperations) Reset() {
+	*x = ScheduleOperations{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleOperations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleOperations) ProtoMessage() {}
+
+func (x *ScheduleOperations) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleOperations.ProtoReflect.Descriptor instead.
+func (*ScheduleOperations) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ScheduleOperations) GetIndexes() []uint64 {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// As the fields of the same names in SubmissionOutcome.
+type ScheduleOperationOutcome struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DueTimeMicros uint64                 `protobuf:"varint,1,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
+	Cancelled     bool                   `protobuf:"varint,2,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleOperationOutcome) Reset() {
+	*x = ScheduleOperationOutcome{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleOperationOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleOperationOutcome) ProtoMessage() {}
+
+func (x *ScheduleOperationOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleOperationOutcome.ProtoReflect.Descriptor instead.
+func (*ScheduleOperationOutcome) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ScheduleOperationOutcome) GetDueTimeMicros() uint64 {
+	if x != nil {
+		return x.DueTimeMicros
+	}
+	return 0
+}
+
+func (x *ScheduleOperationOutcome) GetCancelled() bool {
+	if x != nil {
+		return x.Cancelled
+	}
+	return false
+}
+
 // Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
 type CopiedOperations struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -674,7 +901,7 @@ type CopiedOperations struct {
 
 func (x *CopiedOperations) Reset() {
 	*x = CopiedOperations{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +913,7 @@ func (x *CopiedOperations) String() string {
 func (*CopiedOperations) ProtoMessage() {}
 
 func (x *CopiedOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +926,7 @@ func (x *CopiedOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOperations.ProtoReflect.Descriptor instead.
 func (*CopiedOperations) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CopiedOperations) GetFirstIndex() uint64 {
@@ -762,7 +989,7 @@ type ReadOwnHistoryRequest struct {
 
 func (x *ReadOwnHistoryRequest) Reset() {
 	*x = ReadOwnHistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +1001,7 @@ func (x *ReadOwnHistoryRequest) String() string {
 func (*ReadOwnHistoryRequest) ProtoMessage() {}
 
 func (x *ReadOwnHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +1014,7 @@ func (x *ReadOwnHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOwnHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadOwnHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReadOwnHistoryRequest) GetMemberId() uint64 {
@@ -815,7 +1042,7 @@ type DeliverHistoryRequest struct {
 
 func (x *DeliverHistoryRequest) Reset() {
 	*x = DeliverHistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +1054,7 @@ func (x *DeliverHistoryRequest) String() string {
 func (*DeliverHistoryRequest) ProtoMessage() {}
 
 func (x *DeliverHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +1067,7 @@ func (x *DeliverHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverHistoryRequest.ProtoReflect.Descriptor instead.
 func (*DeliverHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeliverHistoryRequest) GetId() uint64 {
@@ -865,7 +1092,7 @@ type DeliverHistoryResponse struct {
 
 func (x *DeliverHistoryResponse) Reset() {
 	*x = DeliverHistoryResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +1104,7 @@ func (x *DeliverHistoryResponse) String() string {
 func (*DeliverHistoryResponse) ProtoMessage() {}
 
 func (x *DeliverHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +1117,7 @@ func (x *DeliverHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverHistoryResponse.ProtoReflect.Descriptor instead.
 func (*DeliverHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{11}
 }
 
 type ConsumerCall struct {
@@ -915,14 +1142,16 @@ type ConsumerCall struct {
 	//	*ConsumerCall_Pause
 	//	*ConsumerCall_Resume
 	//	*ConsumerCall_Redeliver
-	Request       isConsumerCall_Request `protobuf_oneof:"request"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Request isConsumerCall_Request `protobuf_oneof:"request"`
+	// The memory limits and volumes of all members suffice for a pool of this many open queues. Absent from old versions.
+	AffordablePoolSize *uint32 `protobuf:"varint,30,opt,name=affordable_pool_size,json=affordablePoolSize,proto3,oneof" json:"affordable_pool_size,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ConsumerCall) Reset() {
 	*x = ConsumerCall{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +1163,7 @@ func (x *ConsumerCall) String() string {
 func (*ConsumerCall) ProtoMessage() {}
 
 func (x *ConsumerCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +1176,7 @@ func (x *ConsumerCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCall.ProtoReflect.Descriptor instead.
 func (*ConsumerCall) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ConsumerCall) GetMemberId() uint64 {
@@ -1095,6 +1324,13 @@ func (x *ConsumerCall) GetRedeliver() *RedeliverRequest {
 	return nil
 }
 
+func (x *ConsumerCall) GetAffordablePoolSize() uint32 {
+	if x != nil && x.AffordablePoolSize != nil {
+		return *x.AffordablePoolSize
+	}
+	return 0
+}
+
 type isConsumerCall_Request interface {
 	isConsumerCall_Request()
 }
@@ -1201,7 +1437,7 @@ type ConsumerCaller struct {
 
 func (x *ConsumerCaller) Reset() {
 	*x = ConsumerCaller{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1449,7 @@ func (x *ConsumerCaller) String() string {
 func (*ConsumerCaller) ProtoMessage() {}
 
 func (x *ConsumerCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1462,7 @@ func (x *ConsumerCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCaller.ProtoReflect.Descriptor instead.
 func (*ConsumerCaller) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConsumerCaller) GetName() string {
@@ -1309,7 +1545,7 @@ type ConsumerAnswer struct {
 
 func (x *ConsumerAnswer) Reset() {
 	*x = ConsumerAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1321,7 +1557,7 @@ func (x *ConsumerAnswer) String() string {
 func (*ConsumerAnswer) ProtoMessage() {}
 
 func (x *ConsumerAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1570,7 @@ func (x *ConsumerAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAnswer.ProtoReflect.Descriptor instead.
 func (*ConsumerAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConsumerAnswer) GetResponse() isConsumerAnswer_Response {
@@ -1555,7 +1791,7 @@ type HashOperationsRequest struct {
 
 func (x *HashOperationsRequest) Reset() {
 	*x = HashOperationsRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1803,7 @@ func (x *HashOperationsRequest) String() string {
 func (*HashOperationsRequest) ProtoMessage() {}
 
 func (x *HashOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1816,7 @@ func (x *HashOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashOperationsRequest.ProtoReflect.Descriptor instead.
 func (*HashOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HashOperationsRequest) GetClusterId() uint64 {
@@ -1608,7 +1844,7 @@ type HashOperationsResponse struct {
 
 func (x *HashOperationsResponse) Reset() {
 	*x = HashOperationsResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1856,7 @@ func (x *HashOperationsResponse) String() string {
 func (*HashOperationsResponse) ProtoMessage() {}
 
 func (x *HashOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1869,7 @@ func (x *HashOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashOperationsResponse.ProtoReflect.Descriptor instead.
 func (*HashOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HashOperationsResponse) GetHashes() map[uint64]uint64 {
@@ -1657,7 +1893,7 @@ type LookUpSubjectsRequest struct {
 
 func (x *LookUpSubjectsRequest) Reset() {
 	*x = LookUpSubjectsRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1669,7 +1905,7 @@ func (x *LookUpSubjectsRequest) String() string {
 func (*LookUpSubjectsRequest) ProtoMessage() {}
 
 func (x *LookUpSubjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1682,7 +1918,7 @@ func (x *LookUpSubjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpSubjectsRequest.ProtoReflect.Descriptor instead.
 func (*LookUpSubjectsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LookUpSubjectsRequest) GetClusterId() uint64 {
@@ -1721,7 +1957,7 @@ type LookUpSubjectsResponse struct {
 
 func (x *LookUpSubjectsResponse) Reset() {
 	*x = LookUpSubjectsResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1969,7 @@ func (x *LookUpSubjectsResponse) String() string {
 func (*LookUpSubjectsResponse) ProtoMessage() {}
 
 func (x *LookUpSubjectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1982,7 @@ func (x *LookUpSubjectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpSubjectsResponse.ProtoReflect.Descriptor instead.
 func (*LookUpSubjectsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LookUpSubjectsResponse) GetLastIndexes() []uint64 {
@@ -1798,6 +2034,7 @@ type ReplicateLogRequest struct {
 	//	*ReplicateLogRequest_SealHistory
 	//	*ReplicateLogRequest_Copied
 	//	*ReplicateLogRequest_RejectOldArchivers
+	//	*ReplicateLogRequest_Cutoffs
 	Message       isReplicateLogRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1805,7 +2042,7 @@ type ReplicateLogRequest struct {
 
 func (x *ReplicateLogRequest) Reset() {
 	*x = ReplicateLogRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1817,7 +2054,7 @@ func (x *ReplicateLogRequest) String() string {
 func (*ReplicateLogRequest) ProtoMessage() {}
 
 func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1830,7 +2067,7 @@ func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogRequest.ProtoReflect.Descriptor instead.
 func (*ReplicateLogRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReplicateLogRequest) GetMessage() isReplicateLogRequest_Message {
@@ -1993,6 +2230,15 @@ func (x *ReplicateLogRequest) GetRejectOldArchivers() bool {
 	return false
 }
 
+func (x *ReplicateLogRequest) GetCutoffs() []byte {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_Cutoffs); ok {
+			return x.Cutoffs
+		}
+	}
+	return nil
+}
+
 type isReplicateLogRequest_Message interface {
 	isReplicateLogRequest_Message()
 }
@@ -2066,6 +2312,11 @@ type ReplicateLogRequest_RejectOldArchivers struct {
 	RejectOldArchivers bool `protobuf:"varint,30,opt,name=reject_old_archivers,json=rejectOldArchivers,proto3,oneof"`
 }
 
+type ReplicateLogRequest_Cutoffs struct {
+	// Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation.
+	Cutoffs []byte `protobuf:"bytes,31,opt,name=cutoffs,proto3,oneof"`
+}
+
 func (*ReplicateLogRequest_Hello) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Start) isReplicateLogRequest_Message() {}
@@ -2100,6 +2351,8 @@ func (*ReplicateLogRequest_Copied) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_RejectOldArchivers) isReplicateLogRequest_Message() {}
 
+func (*ReplicateLogRequest_Cutoffs) isReplicateLogRequest_Message() {}
+
 // The first message of the stream.
 type NodeHello struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -2119,7 +2372,7 @@ type NodeHello struct {
 
 func (x *NodeHello) Reset() {
 	*x = NodeHello{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2131,7 +2384,7 @@ func (x *NodeHello) String() string {
 func (*NodeHello) ProtoMessage() {}
 
 func (x *NodeHello) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2144,7 +2397,7 @@ func (x *NodeHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHello.ProtoReflect.Descriptor instead.
 func (*NodeHello) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeHello) GetClusterId() uint64 {
@@ -2201,7 +2454,7 @@ type Parent struct {
 
 func (x *Parent) Reset() {
 	*x = Parent{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2213,7 +2466,7 @@ func (x *Parent) String() string {
 func (*Parent) ProtoMessage() {}
 
 func (x *Parent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2226,7 +2479,7 @@ func (x *Parent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parent.ProtoReflect.Descriptor instead.
 func (*Parent) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Parent) GetClusterId() uint64 {
@@ -2274,7 +2527,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2539,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2552,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Start) GetAction() isStart_Action {
@@ -2430,7 +2683,7 @@ type Feed struct {
 
 func (x *Feed) Reset() {
 	*x = Feed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2695,7 @@ func (x *Feed) String() string {
 func (*Feed) ProtoMessage() {}
 
 func (x *Feed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,7 +2708,7 @@ func (x *Feed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Feed.ProtoReflect.Descriptor instead.
 func (*Feed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Feed) GetOperations() []*ReplicatedOperation {
@@ -2496,7 +2749,7 @@ type PackedFeed struct {
 
 func (x *PackedFeed) Reset() {
 	*x = PackedFeed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2761,7 @@ func (x *PackedFeed) String() string {
 func (*PackedFeed) ProtoMessage() {}
 
 func (x *PackedFeed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2774,7 @@ func (x *PackedFeed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedFeed.ProtoReflect.Descriptor instead.
 func (*PackedFeed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PackedFeed) GetEntries() []byte {
@@ -2572,7 +2825,7 @@ type ReplicatedOperation struct {
 
 func (x *ReplicatedOperation) Reset() {
 	*x = ReplicatedOperation{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2837,7 @@ func (x *ReplicatedOperation) String() string {
 func (*ReplicatedOperation) ProtoMessage() {}
 
 func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2850,7 @@ func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatedOperation.ProtoReflect.Descriptor instead.
 func (*ReplicatedOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplicatedOperation) GetIndex() uint64 {
@@ -2675,7 +2928,7 @@ type TakeSnapshot struct {
 
 func (x *TakeSnapshot) Reset() {
 	*x = TakeSnapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2940,7 @@ func (x *TakeSnapshot) String() string {
 func (*TakeSnapshot) ProtoMessage() {}
 
 func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2700,7 +2953,7 @@ func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshot.ProtoReflect.Descriptor instead.
 func (*TakeSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TakeSnapshot) GetId() uint64 {
@@ -2723,7 +2976,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2988,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +3001,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Snapshot) GetPlace() *Place {
@@ -2782,7 +3035,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2794,7 +3047,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2807,7 +3060,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SnapshotChunk) GetId() uint64 {
@@ -2848,7 +3101,7 @@ type SnapshotKept struct {
 
 func (x *SnapshotKept) Reset() {
 	*x = SnapshotKept{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2860,7 +3113,7 @@ func (x *SnapshotKept) String() string {
 func (*SnapshotKept) ProtoMessage() {}
 
 func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2873,7 +3126,7 @@ func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotKept.ProtoReflect.Descriptor instead.
 func (*SnapshotKept) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SnapshotKept) GetIndex() uint64 {
@@ -2896,7 +3149,7 @@ type ReadIndexAnswer struct {
 
 func (x *ReadIndexAnswer) Reset() {
 	*x = ReadIndexAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2908,7 +3161,7 @@ func (x *ReadIndexAnswer) String() string {
 func (*ReadIndexAnswer) ProtoMessage() {}
 
 func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2921,7 +3174,7 @@ func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexAnswer.ProtoReflect.Descriptor instead.
 func (*ReadIndexAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadIndexAnswer) GetId() uint64 {
@@ -2958,7 +3211,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3223,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3236,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Query) GetId() uint64 {
@@ -3011,7 +3264,7 @@ type ResultsWanted struct {
 
 func (x *ResultsWanted) Reset() {
 	*x = ResultsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3023,7 +3276,7 @@ func (x *ResultsWanted) String() string {
 func (*ResultsWanted) ProtoMessage() {}
 
 func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3036,7 +3289,7 @@ func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultsWanted.ProtoReflect.Descriptor instead.
 func (*ResultsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ResultsWanted) GetIndexes() []uint64 {
@@ -3067,7 +3320,7 @@ type Leading struct {
 
 func (x *Leading) Reset() {
 	*x = Leading{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3332,7 @@ func (x *Leading) String() string {
 func (*Leading) ProtoMessage() {}
 
 func (x *Leading) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3345,7 @@ func (x *Leading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leading.ProtoReflect.Descriptor instead.
 func (*Leading) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Leading) GetLeads() bool {
@@ -3132,7 +3385,7 @@ type CommittedParking struct {
 
 func (x *CommittedParking) Reset() {
 	*x = CommittedParking{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3144,7 +3397,7 @@ func (x *CommittedParking) String() string {
 func (*CommittedParking) ProtoMessage() {}
 
 func (x *CommittedParking) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3157,7 +3410,7 @@ func (x *CommittedParking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedParking.ProtoReflect.Descriptor instead.
 func (*CommittedParking) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CommittedParking) GetSet() []byte {
@@ -3196,7 +3449,7 @@ type ParkingReport struct {
 
 func (x *ParkingReport) Reset() {
 	*x = ParkingReport{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3461,7 @@ func (x *ParkingReport) String() string {
 func (*ParkingReport) ProtoMessage() {}
 
 func (x *ParkingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3474,7 @@ func (x *ParkingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParkingReport.ProtoReflect.Descriptor instead.
 func (*ParkingReport) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ParkingReport) GetSet() []byte {
@@ -3259,6 +3512,7 @@ type ConsumersControl struct {
 	//	*ConsumersControl_LogTimeMicros
 	//	*ConsumersControl_ReviewExpiry
 	//	*ConsumersControl_OpenGateLogTimeMicros
+	//	*ConsumersControl_SchedulesSettled
 	Event         isConsumersControl_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3266,7 +3520,7 @@ type ConsumersControl struct {
 
 func (x *ConsumersControl) Reset() {
 	*x = ConsumersControl{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3278,7 +3532,7 @@ func (x *ConsumersControl) String() string {
 func (*ConsumersControl) ProtoMessage() {}
 
 func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3291,7 +3545,7 @@ func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersControl.ProtoReflect.Descriptor instead.
 func (*ConsumersControl) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConsumersControl) GetEvent() isConsumersControl_Event {
@@ -3382,6 +3636,15 @@ func (x *ConsumersControl) GetOpenGateLogTimeMicros() uint64 {
 	return 0
 }
 
+func (x *ConsumersControl) GetSchedulesSettled() *ScheduleBatchResponse {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumersControl_SchedulesSettled); ok {
+			return x.SchedulesSettled
+		}
+	}
+	return nil
+}
+
 type isConsumersControl_Event interface {
 	isConsumersControl_Event()
 }
@@ -3431,6 +3694,11 @@ type ConsumersControl_OpenGateLogTimeMicros struct {
 	OpenGateLogTimeMicros uint64 `protobuf:"varint,8,opt,name=open_gate_log_time_micros,json=openGateLogTimeMicros,proto3,oneof"`
 }
 
+type ConsumersControl_SchedulesSettled struct {
+	// The response to a ScheduleBatch of the current epoch.
+	SchedulesSettled *ScheduleBatchResponse `protobuf:"bytes,10,opt,name=schedules_settled,json=schedulesSettled,proto3,oneof"`
+}
+
 func (*ConsumersControl_Load) isConsumersControl_Event() {}
 
 func (*ConsumersControl_Begin) isConsumersControl_Event() {}
@@ -3449,6 +3717,8 @@ func (*ConsumersControl_ReviewExpiry) isConsumersControl_Event() {}
 
 func (*ConsumersControl_OpenGateLogTimeMicros) isConsumersControl_Event() {}
 
+func (*ConsumersControl_SchedulesSettled) isConsumersControl_Event() {}
+
 // What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
 type ConsumersCheckpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3466,7 +3736,7 @@ type ConsumersCheckpoint struct {
 
 func (x *ConsumersCheckpoint) Reset() {
 	*x = ConsumersCheckpoint{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3478,7 +3748,7 @@ func (x *ConsumersCheckpoint) String() string {
 func (*ConsumersCheckpoint) ProtoMessage() {}
 
 func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3491,7 +3761,7 @@ func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersCheckpoint.ProtoReflect.Descriptor instead.
 func (*ConsumersCheckpoint) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ConsumersCheckpoint) GetEpoch() uint64 {
@@ -3531,17 +3801,22 @@ type ExpiryReviewRequest struct {
 	// The time of the log, as Unix time in microseconds.
 	TimeMicros uint64 `protobuf:"varint,3,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
 	// No cutoff moves for this long, because the node has started recently or the time of the log has jumped.
-	WaitMicros  uint64 `protobuf:"varint,4,opt,name=wait_micros,json=waitMicros,proto3" json:"wait_micros,omitempty"`
+	WaitMicros uint64 `protobuf:"varint,4,opt,name=wait_micros,json=waitMicros,proto3" json:"wait_micros,omitempty"`
+	// The review ends here. While the replicator's disk is full, this may be below the node's commit index.
 	CommitIndex uint64 `protobuf:"varint,5,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
 	// The node would append no $expire operation now.
-	Blocked       bool `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Blocked bool `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// The data of the last committed $expire operation, if that is after commit_index. Each rule has the time of its announcement.
+	LaterRecord []byte `protobuf:"bytes,7,opt,name=later_record,json=laterRecord,proto3" json:"later_record,omitempty"`
+	// The cutoffs that members have reported, encoded like HistoryPart.cutoffs.
+	MemberCutoffs []byte `protobuf:"bytes,8,opt,name=member_cutoffs,json=memberCutoffs,proto3" json:"member_cutoffs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExpiryReviewRequest) Reset() {
 	*x = ExpiryReviewRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3828,7 @@ func (x *ExpiryReviewRequest) String() string {
 func (*ExpiryReviewRequest) ProtoMessage() {}
 
 func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3841,7 @@ func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewRequest.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExpiryReviewRequest) GetRules() []string {
@@ -3611,6 +3886,20 @@ func (x *ExpiryReviewRequest) GetBlocked() bool {
 	return false
 }
 
+func (x *ExpiryReviewRequest) GetLaterRecord() []byte {
+	if x != nil {
+		return x.LaterRecord
+	}
+	return nil
+}
+
+func (x *ExpiryReviewRequest) GetMemberCutoffs() []byte {
+	if x != nil {
+		return x.MemberCutoffs
+	}
+	return nil
+}
+
 type ExpiryReviewResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node ignores the responses of earlier epochs.
@@ -3622,7 +3911,7 @@ type ExpiryReviewResponse struct {
 
 func (x *ExpiryReviewResponse) Reset() {
 	*x = ExpiryReviewResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3923,7 @@ func (x *ExpiryReviewResponse) String() string {
 func (*ExpiryReviewResponse) ProtoMessage() {}
 
 func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3936,7 @@ func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewResponse.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExpiryReviewResponse) GetEpoch() uint64 {
@@ -3664,6 +3953,291 @@ func (x *ExpiryReviewResponse) GetPrefixes() []*PrefixExpiry {
 	return nil
 }
 
+// The next due schedules. The replicator sends one batch at a time. An empty batch only asks for the time of the log.
+type ScheduleBatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node ignores the batches of earlier epochs.
+	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Up to this committed operation, each schedule is the latest operation of its subject, and is not erased.
+	ReadThrough uint64 `protobuf:"varint,2,opt,name=read_through,json=readThrough,proto3" json:"read_through,omitempty"`
+	// At most 2,048, in the order in which they fire.
+	Firings []*ScheduleBatchFiring `protobuf:"bytes,3,rep,name=firings,proto3" json:"firings,omitempty"`
+	// Instead of firings: a cursor that needs an operation of its own.
+	Cursor *ScheduleBatchCursor `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// No schedule before this time was pending at the last search. Absent before the first search of the epoch.
+	ReachedTimeMicros *uint64 `protobuf:"varint,5,opt,name=reached_time_micros,json=reachedTimeMicros,proto3,oneof" json:"reached_time_micros,omitempty"`
+	// Why the last search has failed, if it has.
+	Obstacle      ScheduleWalkObstacle `protobuf:"varint,6,opt,name=obstacle,proto3,enum=raftlog.v1.ScheduleWalkObstacle" json:"obstacle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleBatch) Reset() {
+	*x = ScheduleBatch{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleBatch) ProtoMessage() {}
+
+func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleBatch.ProtoReflect.Descriptor instead.
+func (*ScheduleBatch) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ScheduleBatch) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ScheduleBatch) GetReadThrough() uint64 {
+	if x != nil {
+		return x.ReadThrough
+	}
+	return 0
+}
+
+func (x *ScheduleBatch) GetFirings() []*ScheduleBatchFiring {
+	if x != nil {
+		return x.Firings
+	}
+	return nil
+}
+
+func (x *ScheduleBatch) GetCursor() *ScheduleBatchCursor {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *ScheduleBatch) GetReachedTimeMicros() uint64 {
+	if x != nil && x.ReachedTimeMicros != nil {
+		return *x.ReachedTimeMicros
+	}
+	return 0
+}
+
+func (x *ScheduleBatch) GetObstacle() ScheduleWalkObstacle {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ScheduleWalkObstacle_SCHEDULE_WALK_OBSTACLE_UNSPECIFIED
+}
+
+// The submission that fires one schedule.
+type ScheduleBatchFiring struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DueTimeMicros uint64                 `protobuf:"varint,1,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
+	Submitter     []byte                 `protobuf:"bytes,2,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	// The marker and the operation in the encoding of the log, and their number.
+	Operations    []byte `protobuf:"bytes,3,opt,name=operations,proto3" json:"operations,omitempty"`
+	Count         uint32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleBatchFiring) Reset() {
+	*x = ScheduleBatchFiring{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleBatchFiring) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleBatchFiring) ProtoMessage() {}
+
+func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleBatchFiring.ProtoReflect.Descriptor instead.
+func (*ScheduleBatchFiring) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *ScheduleBatchFiring) GetDueTimeMicros() uint64 {
+	if x != nil {
+		return x.DueTimeMicros
+	}
+	return 0
+}
+
+func (x *ScheduleBatchFiring) GetSubmitter() []byte {
+	if x != nil {
+		return x.Submitter
+	}
+	return nil
+}
+
+func (x *ScheduleBatchFiring) GetOperations() []byte {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+func (x *ScheduleBatchFiring) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// The key at which the search for due schedules continues.
+type ScheduleBatchCursor struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       uint64                 `protobuf:"fixed64,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	TimeMicros    uint64                 `protobuf:"varint,2,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleBatchCursor) Reset() {
+	*x = ScheduleBatchCursor{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleBatchCursor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleBatchCursor) ProtoMessage() {}
+
+func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleBatchCursor.ProtoReflect.Descriptor instead.
+func (*ScheduleBatchCursor) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *ScheduleBatchCursor) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
+func (x *ScheduleBatchCursor) GetTimeMicros() uint64 {
+	if x != nil {
+		return x.TimeMicros
+	}
+	return 0
+}
+
+func (x *ScheduleBatchCursor) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type ScheduleBatchResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded.
+	Settled uint64 `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`
+	// The time of the log, as Unix time in microseconds.
+	TimeMicros uint64 `protobuf:"varint,2,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
+	// The last operation in the node's log at that time, which may be uncommitted.
+	LastIndex     uint64 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleBatchResponse) Reset() {
+	*x = ScheduleBatchResponse{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleBatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleBatchResponse) ProtoMessage() {}
+
+func (x *ScheduleBatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleBatchResponse.ProtoReflect.Descriptor instead.
+func (*ScheduleBatchResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ScheduleBatchResponse) GetSettled() uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
+}
+
+func (x *ScheduleBatchResponse) GetTimeMicros() uint64 {
+	if x != nil {
+		return x.TimeMicros
+	}
+	return 0
+}
+
+func (x *ScheduleBatchResponse) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
 // The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
 // them. A later request replaces an earlier request. Sent only after a Progress with last_output.
 type OutputsWanted struct {
@@ -3676,7 +4250,7 @@ type OutputsWanted struct {
 
 func (x *OutputsWanted) Reset() {
 	*x = OutputsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3688,7 +4262,7 @@ func (x *OutputsWanted) String() string {
 func (*OutputsWanted) ProtoMessage() {}
 
 func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3701,7 +4275,7 @@ func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputsWanted.ProtoReflect.Descriptor instead.
 func (*OutputsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *OutputsWanted) GetAfter() uint64 {
@@ -3726,7 +4300,7 @@ type EmittedOutputs struct {
 
 func (x *EmittedOutputs) Reset() {
 	*x = EmittedOutputs{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +4312,7 @@ func (x *EmittedOutputs) String() string {
 func (*EmittedOutputs) ProtoMessage() {}
 
 func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3751,7 +4325,7 @@ func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmittedOutputs.ProtoReflect.Descriptor instead.
 func (*EmittedOutputs) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *EmittedOutputs) GetAfter() uint64 {
@@ -3792,6 +4366,7 @@ type ReplicateLogResponse struct {
 	//	*ReplicateLogResponse_Outputs
 	//	*ReplicateLogResponse_Expiry
 	//	*ReplicateLogResponse_ArchiverCall
+	//	*ReplicateLogResponse_Schedules
 	Message       isReplicateLogResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3799,7 +4374,7 @@ type ReplicateLogResponse struct {
 
 func (x *ReplicateLogResponse) Reset() {
 	*x = ReplicateLogResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3811,7 +4386,7 @@ func (x *ReplicateLogResponse) String() string {
 func (*ReplicateLogResponse) ProtoMessage() {}
 
 func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3824,7 +4399,7 @@ func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateLogResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReplicateLogResponse) GetMessage() isReplicateLogResponse_Message {
@@ -3951,6 +4526,15 @@ func (x *ReplicateLogResponse) GetArchiverCall() *ArchiverCall {
 	return nil
 }
 
+func (x *ReplicateLogResponse) GetSchedules() *ScheduleBatch {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogResponse_Schedules); ok {
+			return x.Schedules
+		}
+	}
+	return nil
+}
+
 type isReplicateLogResponse_Message interface {
 	isReplicateLogResponse_Message()
 }
@@ -4008,6 +4592,11 @@ type ReplicateLogResponse_ArchiverCall struct {
 	ArchiverCall *ArchiverCall `protobuf:"bytes,24,opt,name=archiver_call,json=archiverCall,proto3,oneof"`
 }
 
+type ReplicateLogResponse_Schedules struct {
+	// Only during an epoch of consumers, and once the log has a schedule.
+	Schedules *ScheduleBatch `protobuf:"bytes,25,opt,name=schedules,proto3,oneof"`
+}
+
 func (*ReplicateLogResponse_Position) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Progress) isReplicateLogResponse_Message() {}
@@ -4034,6 +4623,8 @@ func (*ReplicateLogResponse_Expiry) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_ArchiverCall) isReplicateLogResponse_Message() {}
 
+func (*ReplicateLogResponse_Schedules) isReplicateLogResponse_Message() {}
+
 // The latest call of an archiver that a process knows of.
 type ArchiverCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4048,7 +4639,7 @@ type ArchiverCall struct {
 
 func (x *ArchiverCall) Reset() {
 	*x = ArchiverCall{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4060,7 +4651,7 @@ func (x *ArchiverCall) String() string {
 func (*ArchiverCall) ProtoMessage() {}
 
 func (x *ArchiverCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4073,7 +4664,7 @@ func (x *ArchiverCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiverCall.ProtoReflect.Descriptor instead.
 func (*ArchiverCall) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ArchiverCall) GetOld() bool {
@@ -4107,7 +4698,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4710,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4723,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Results) GetResults() []*OperationResult {
@@ -4161,7 +4752,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4764,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4777,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *OperationResult) GetIndex() uint64 {
@@ -4237,7 +4828,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4840,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4853,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Place) GetIndex() uint64 {
@@ -4328,7 +4919,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4931,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4944,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Position) GetClusterId() uint64 {
@@ -4491,7 +5082,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +5094,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +5107,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Progress) GetLastIndex() uint64 {
@@ -4614,7 +5205,7 @@ type SealHistory struct {
 
 func (x *SealHistory) Reset() {
 	*x = SealHistory{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4626,7 +5217,7 @@ func (x *SealHistory) String() string {
 func (*SealHistory) ProtoMessage() {}
 
 func (x *SealHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4639,7 +5230,7 @@ func (x *SealHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealHistory.ProtoReflect.Descriptor instead.
 func (*SealHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SealHistory) GetRetainAll() bool {
@@ -4658,7 +5249,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +5261,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +5274,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -4711,7 +5302,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4723,7 +5314,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4736,7 +5327,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -4785,7 +5376,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +5388,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +5401,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -4845,7 +5436,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aresults\x18\x04 \x03(\v2\x18.raftlog.v1.ResultHashesR\aresults\"Y\n" +
 	"\x0eHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x127\n" +
-	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xb0\x03\n" +
+	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xe3\x04\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -4858,14 +5449,17 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x04copy\x18\b \x01(\bH\x01R\x04copy\x12?\n" +
 	"\rerasure_range\x18\t \x01(\v2\x18.raftlog.v1.EraseRequestH\x01R\ferasureRange\x129\n" +
 	"\aerasure\x18\n" +
-	" \x01(\v2\x1d.raftlog.v1.GetErasureRequestH\x01R\aerasureB\v\n" +
+	" \x01(\v2\x1d.raftlog.v1.GetErasureRequestH\x01R\aerasure\x12.\n" +
+	"\x12cutoffs_in_cluster\x18\v \x01(\x06H\x01R\x10cutoffsInCluster\x122\n" +
+	"\x14fired_before_erasure\x18\f \x01(\bH\x01R\x12firedBeforeErasure\x12M\n" +
+	"\x11schedule_outcomes\x18\x0f \x01(\v2\x1e.raftlog.v1.ScheduleOperationsH\x01R\x10scheduleOutcomesB\v\n" +
 	"\tselectionB\b\n" +
 	"\x06wanted\"l\n" +
 	"\rHistoryAnswer\x12-\n" +
 	"\x04part\x18\x01 \x01(\v2\x17.raftlog.v1.HistoryPartH\x00R\x04part\x12!\n" +
 	"\vfirst_index\x18\x02 \x01(\x04H\x00R\n" +
 	"firstIndexB\t\n" +
-	"\aoutcome\"\x84\x02\n" +
+	"\aoutcome\"\x8b\x03\n" +
 	"\vHistoryPart\x12#\n" +
 	"\rthrough_index\x18\x01 \x01(\x04R\fthroughIndex\x12\x1e\n" +
 	"\n" +
@@ -4874,7 +5468,15 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x124\n" +
 	"\x06copied\x18\x04 \x01(\v2\x1c.raftlog.v1.CopiedOperationsR\x06copied\x12/\n" +
 	"\x05range\x18\x05 \x01(\v2\x19.raftlog.v1.EraseResponseR\x05range\x123\n" +
-	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\xd8\x02\n" +
+	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\x12\x18\n" +
+	"\acutoffs\x18\a \x01(\fR\acutoffs\x12\x18\n" +
+	"\aindexes\x18\b \x03(\x04R\aindexes\x12Q\n" +
+	"\x11schedule_outcomes\x18\x0f \x03(\v2$.raftlog.v1.ScheduleOperationOutcomeR\x10scheduleOutcomes\".\n" +
+	"\x12ScheduleOperations\x12\x18\n" +
+	"\aindexes\x18\x01 \x03(\x04R\aindexes\"`\n" +
+	"\x18ScheduleOperationOutcome\x12&\n" +
+	"\x0fdue_time_micros\x18\x01 \x01(\x04R\rdueTimeMicros\x12\x1c\n" +
+	"\tcancelled\x18\x02 \x01(\bR\tcancelled\"\xd8\x02\n" +
 	"\x10CopiedOperations\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
@@ -4895,7 +5497,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x15DeliverHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x121\n" +
 	"\x06answer\x18\x02 \x01(\v2\x19.raftlog.v1.HistoryAnswerR\x06answer\"\x18\n" +
-	"\x16DeliverHistoryResponse\"\x82\a\n" +
+	"\x16DeliverHistoryResponse\"\xd2\a\n" +
 	"\fConsumerCall\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x122\n" +
 	"\x06caller\x18\x02 \x01(\v2\x1a.raftlog.v1.ConsumerCallerR\x06caller\x12!\n" +
@@ -4913,8 +5515,10 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05reset\x18\r \x01(\v2 .raftlog.v1.ResetConsumerRequestH\x00R\x05reset\x128\n" +
 	"\x05pause\x18\x0e \x01(\v2 .raftlog.v1.PauseConsumerRequestH\x00R\x05pause\x12;\n" +
 	"\x06resume\x18\x0f \x01(\v2!.raftlog.v1.ResumeConsumerRequestH\x00R\x06resume\x12<\n" +
-	"\tredeliver\x18\x10 \x01(\v2\x1c.raftlog.v1.RedeliverRequestH\x00R\tredeliverB\t\n" +
-	"\arequest\"\x87\x02\n" +
+	"\tredeliver\x18\x10 \x01(\v2\x1c.raftlog.v1.RedeliverRequestH\x00R\tredeliver\x125\n" +
+	"\x14affordable_pool_size\x18\x1e \x01(\rH\x01R\x12affordablePoolSize\x88\x01\x01B\t\n" +
+	"\arequestB\x17\n" +
+	"\x15_affordable_pool_size\"\x87\x02\n" +
 	"\x0eConsumerCaller\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05admin\x18\x02 \x01(\bR\x05admin\x12\x1b\n" +
@@ -4962,7 +5566,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12)\n" +
 	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\x12'\n" +
-	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xda\a\n" +
+	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xf6\a\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12&\n" +
@@ -4983,7 +5587,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x0eoutputs_wanted\x18\x16 \x01(\v2\x19.raftlog.v1.OutputsWantedH\x00R\routputsWanted\x12<\n" +
 	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistory\x126\n" +
 	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copied\x122\n" +
-	"\x14reject_old_archivers\x18\x1e \x01(\bH\x00R\x12rejectOldArchiversB\t\n" +
+	"\x14reject_old_archivers\x18\x1e \x01(\bH\x00R\x12rejectOldArchivers\x12\x1a\n" +
+	"\acutoffs\x18\x1f \x01(\fH\x00R\acutoffsB\t\n" +
 	"\amessage\"\xe2\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
@@ -5068,7 +5673,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\rParkingReport\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\fR\x03set\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xdf\x02\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xb1\x03\n" +
 	"\x10ConsumersControl\x12\x14\n" +
 	"\x04load\x18\x01 \x01(\fH\x00R\x04load\x12\x16\n" +
 	"\x05begin\x18\x02 \x01(\x04H\x00R\x05begin\x12\x1e\n" +
@@ -5078,14 +5683,16 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x03end\x18\x06 \x01(\bH\x00R\x03end\x12(\n" +
 	"\x0flog_time_micros\x18\a \x01(\x04H\x00R\rlogTimeMicros\x12F\n" +
 	"\rreview_expiry\x18\t \x01(\v2\x1f.raftlog.v1.ExpiryReviewRequestH\x00R\freviewExpiry\x12:\n" +
-	"\x19open_gate_log_time_micros\x18\b \x01(\x04H\x00R\x15openGateLogTimeMicrosB\a\n" +
+	"\x19open_gate_log_time_micros\x18\b \x01(\x04H\x00R\x15openGateLogTimeMicros\x12P\n" +
+	"\x11schedules_settled\x18\n" +
+	" \x01(\v2!.raftlog.v1.ScheduleBatchResponseH\x00R\x10schedulesSettledB\a\n" +
 	"\x05event\"q\n" +
 	"\x13ConsumersCheckpoint\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\fR\achanges\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\bR\x04last\x12\x16\n" +
 	"\x06expiry\x18\n" +
-	" \x01(\fR\x06expiry\"\xcd\x01\n" +
+	" \x01(\fR\x06expiry\"\x97\x02\n" +
 	"\x13ExpiryReviewRequest\x12\x14\n" +
 	"\x05rules\x18\x01 \x03(\tR\x05rules\x12!\n" +
 	"\fgrace_micros\x18\x02 \x01(\x04R\vgraceMicros\x12\x1f\n" +
@@ -5094,10 +5701,38 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\vwait_micros\x18\x04 \x01(\x04R\n" +
 	"waitMicros\x12!\n" +
 	"\fcommit_index\x18\x05 \x01(\x04R\vcommitIndex\x12\x18\n" +
-	"\ablocked\x18\x06 \x01(\bR\ablocked\"b\n" +
+	"\ablocked\x18\x06 \x01(\bR\ablocked\x12!\n" +
+	"\flater_record\x18\a \x01(\fR\vlaterRecord\x12%\n" +
+	"\x0emember_cutoffs\x18\b \x01(\fR\rmemberCutoffs\"b\n" +
 	"\x14ExpiryReviewResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x124\n" +
-	"\bprefixes\x18\x02 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"%\n" +
+	"\bprefixes\x18\x02 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"\xc7\x02\n" +
+	"\rScheduleBatch\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12!\n" +
+	"\fread_through\x18\x02 \x01(\x04R\vreadThrough\x129\n" +
+	"\afirings\x18\x03 \x03(\v2\x1f.raftlog.v1.ScheduleBatchFiringR\afirings\x127\n" +
+	"\x06cursor\x18\x04 \x01(\v2\x1f.raftlog.v1.ScheduleBatchCursorR\x06cursor\x123\n" +
+	"\x13reached_time_micros\x18\x05 \x01(\x04H\x00R\x11reachedTimeMicros\x88\x01\x01\x12<\n" +
+	"\bobstacle\x18\x06 \x01(\x0e2 .raftlog.v1.ScheduleWalkObstacleR\bobstacleB\x16\n" +
+	"\x14_reached_time_micros\"\x91\x01\n" +
+	"\x13ScheduleBatchFiring\x12&\n" +
+	"\x0fdue_time_micros\x18\x01 \x01(\x04R\rdueTimeMicros\x12\x1c\n" +
+	"\tsubmitter\x18\x02 \x01(\fR\tsubmitter\x12\x1e\n" +
+	"\n" +
+	"operations\x18\x03 \x01(\fR\n" +
+	"operations\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"f\n" +
+	"\x13ScheduleBatchCursor\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\x06R\acluster\x12\x1f\n" +
+	"\vtime_micros\x18\x02 \x01(\x04R\n" +
+	"timeMicros\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"q\n" +
+	"\x15ScheduleBatchResponse\x12\x18\n" +
+	"\asettled\x18\x01 \x01(\x04R\asettled\x12\x1f\n" +
+	"\vtime_micros\x18\x02 \x01(\x04R\n" +
+	"timeMicros\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\"%\n" +
 	"\rOutputsWanted\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"^\n" +
 	"\x0eEmittedOutputs\x12\x14\n" +
@@ -5105,7 +5740,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"operations\x18\x02 \x01(\fR\n" +
 	"operations\x12\x16\n" +
-	"\x06packed\x18\x03 \x01(\rR\x06packed\"\x84\x06\n" +
+	"\x06packed\x18\x03 \x01(\rR\x06packed\"\xbf\x06\n" +
 	"\x14ReplicateLogResponse\x122\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.raftlog.v1.PositionH\x00R\bposition\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x14.raftlog.v1.ProgressH\x00R\bprogress\x12=\n" +
@@ -5122,7 +5757,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\ahistory\x18\x15 \x01(\v2\x1a.raftlog.v1.HistoryRequestH\x00R\ahistory\x126\n" +
 	"\aoutputs\x18\x16 \x01(\v2\x1a.raftlog.v1.EmittedOutputsH\x00R\aoutputs\x12:\n" +
 	"\x06expiry\x18\x17 \x01(\v2 .raftlog.v1.ExpiryReviewResponseH\x00R\x06expiry\x12?\n" +
-	"\rarchiver_call\x18\x18 \x01(\v2\x18.raftlog.v1.ArchiverCallH\x00R\farchiverCallB\t\n" +
+	"\rarchiver_call\x18\x18 \x01(\v2\x18.raftlog.v1.ArchiverCallH\x00R\farchiverCall\x129\n" +
+	"\tschedules\x18\x19 \x01(\v2\x19.raftlog.v1.ScheduleBatchH\x00R\tschedulesB\t\n" +
 	"\amessage\"_\n" +
 	"\fArchiverCall\x12\x10\n" +
 	"\x03old\x18\x01 \x01(\bR\x03old\x12\x12\n" +
@@ -5196,7 +5832,11 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\arefused\x18\x05 \x01(\v2\x18.raftlog.v1.QueryRefusedR\arefused\"T\n" +
 	"\fQueryRefused\x12*\n" +
 	"\x03why\x18\x01 \x01(\x0e2\x18.raftlog.v1.QueryRefusalR\x03why\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage*}\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage*\x8d\x01\n" +
+	"\x14ScheduleWalkObstacle\x12&\n" +
+	"\"SCHEDULE_WALK_OBSTACLE_UNSPECIFIED\x10\x00\x12&\n" +
+	"\"SCHEDULE_WALK_OBSTACLE_NOT_INDEXED\x10\x01\x12%\n" +
+	"!SCHEDULE_WALK_OBSTACLE_UNREADABLE\x10\x02*}\n" +
 	"\fQueryRefusal\x12\x16\n" +
 	"\x12QUERY_REFUSAL_BUSY\x10\x00\x12\x19\n" +
 	"\x15QUERY_REFUSAL_INVALID\x10\x01\x12\x1e\n" +
@@ -5227,219 +5867,233 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_replicator_proto_rawDescData
 }
 
-var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
-	(QueryRefusal)(0),                // 0: raftlog.v1.QueryRefusal
-	(*ReadOwnResultsRequest)(nil),    // 1: raftlog.v1.ReadOwnResultsRequest
-	(*StateResults)(nil),             // 2: raftlog.v1.StateResults
-	(*HistoryRequest)(nil),           // 3: raftlog.v1.HistoryRequest
-	(*HistoryQuestion)(nil),          // 4: raftlog.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),            // 5: raftlog.v1.HistoryAnswer
-	(*HistoryPart)(nil),              // 6: raftlog.v1.HistoryPart
-	(*CopiedOperations)(nil),         // 7: raftlog.v1.CopiedOperations
-	(*ReadOwnHistoryRequest)(nil),    // 8: raftlog.v1.ReadOwnHistoryRequest
-	(*DeliverHistoryRequest)(nil),    // 9: raftlog.v1.DeliverHistoryRequest
-	(*DeliverHistoryResponse)(nil),   // 10: raftlog.v1.DeliverHistoryResponse
-	(*ConsumerCall)(nil),             // 11: raftlog.v1.ConsumerCall
-	(*ConsumerCaller)(nil),           // 12: raftlog.v1.ConsumerCaller
-	(*ConsumerAnswer)(nil),           // 13: raftlog.v1.ConsumerAnswer
-	(*HashOperationsRequest)(nil),    // 14: raftlog.v1.HashOperationsRequest
-	(*HashOperationsResponse)(nil),   // 15: raftlog.v1.HashOperationsResponse
-	(*LookUpSubjectsRequest)(nil),    // 16: raftlog.v1.LookUpSubjectsRequest
-	(*LookUpSubjectsResponse)(nil),   // 17: raftlog.v1.LookUpSubjectsResponse
-	(*ReplicateLogRequest)(nil),      // 18: raftlog.v1.ReplicateLogRequest
-	(*NodeHello)(nil),                // 19: raftlog.v1.NodeHello
-	(*Parent)(nil),                   // 20: raftlog.v1.Parent
-	(*Start)(nil),                    // 21: raftlog.v1.Start
-	(*Feed)(nil),                     // 22: raftlog.v1.Feed
-	(*PackedFeed)(nil),               // 23: raftlog.v1.PackedFeed
-	(*ReplicatedOperation)(nil),      // 24: raftlog.v1.ReplicatedOperation
-	(*TakeSnapshot)(nil),             // 25: raftlog.v1.TakeSnapshot
-	(*Snapshot)(nil),                 // 26: raftlog.v1.Snapshot
-	(*SnapshotChunk)(nil),            // 27: raftlog.v1.SnapshotChunk
-	(*SnapshotKept)(nil),             // 28: raftlog.v1.SnapshotKept
-	(*ReadIndexAnswer)(nil),          // 29: raftlog.v1.ReadIndexAnswer
-	(*Query)(nil),                    // 30: raftlog.v1.Query
-	(*ResultsWanted)(nil),            // 31: raftlog.v1.ResultsWanted
-	(*Leading)(nil),                  // 32: raftlog.v1.Leading
-	(*CommittedParking)(nil),         // 33: raftlog.v1.CommittedParking
-	(*ParkingReport)(nil),            // 34: raftlog.v1.ParkingReport
-	(*ConsumersControl)(nil),         // 35: raftlog.v1.ConsumersControl
-	(*ConsumersCheckpoint)(nil),      // 36: raftlog.v1.ConsumersCheckpoint
-	(*ExpiryReviewRequest)(nil),      // 37: raftlog.v1.ExpiryReviewRequest
-	(*ExpiryReviewResponse)(nil),     // 38: raftlog.v1.ExpiryReviewResponse
-	(*OutputsWanted)(nil),            // 39: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 40: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 41: raftlog.v1.ReplicateLogResponse
-	(*ArchiverCall)(nil),             // 42: raftlog.v1.ArchiverCall
-	(*Results)(nil),                  // 43: raftlog.v1.Results
-	(*OperationResult)(nil),          // 44: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 45: raftlog.v1.Place
-	(*Position)(nil),                 // 46: raftlog.v1.Position
-	(*Progress)(nil),                 // 47: raftlog.v1.Progress
-	(*SealHistory)(nil),              // 48: raftlog.v1.SealHistory
-	(*ReadIndexRequest)(nil),         // 49: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 50: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 51: raftlog.v1.QueryRefused
-	nil,                              // 52: raftlog.v1.CopiedOperations.CutoffsEntry
-	nil,                              // 53: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 54: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 55: raftlog.v1.ConsumerFilter
-	(*EraseRequest)(nil),             // 56: raftlog.v1.EraseRequest
-	(*GetErasureRequest)(nil),        // 57: raftlog.v1.GetErasureRequest
-	(*EraseResponse)(nil),            // 58: raftlog.v1.EraseResponse
-	(*MemberErasure)(nil),            // 59: raftlog.v1.MemberErasure
-	(*DeclareConsumerRequest)(nil),   // 60: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 61: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 62: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 63: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 64: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 65: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 66: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 67: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 68: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 69: raftlog.v1.ResetConsumerRequest
-	(*PauseConsumerRequest)(nil),     // 70: raftlog.v1.PauseConsumerRequest
-	(*ResumeConsumerRequest)(nil),    // 71: raftlog.v1.ResumeConsumerRequest
-	(*RedeliverRequest)(nil),         // 72: raftlog.v1.RedeliverRequest
-	(*DeclareConsumerResponse)(nil),  // 73: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 74: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 75: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 76: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 77: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 78: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 79: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 80: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 81: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 82: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerResponse)(nil),    // 83: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerResponse)(nil),   // 84: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverResponse)(nil),        // 85: raftlog.v1.RedeliverResponse
-	(*Condition)(nil),                // 86: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 87: raftlog.v1.OperationTrace
-	(*PrefixExpiry)(nil),             // 88: raftlog.v1.PrefixExpiry
-	(*ExecutorStatus)(nil),           // 89: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 90: raftlog.v1.ExecutionOutcome
-	(*KeptHistory)(nil),              // 91: raftlog.v1.KeptHistory
-	(*ListParkedRequest)(nil),        // 92: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 93: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 94: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 95: raftlog.v1.ControlExecutionResponse
+	(ScheduleWalkObstacle)(0),        // 0: raftlog.v1.ScheduleWalkObstacle
+	(QueryRefusal)(0),                // 1: raftlog.v1.QueryRefusal
+	(*ReadOwnResultsRequest)(nil),    // 2: raftlog.v1.ReadOwnResultsRequest
+	(*StateResults)(nil),             // 3: raftlog.v1.StateResults
+	(*HistoryRequest)(nil),           // 4: raftlog.v1.HistoryRequest
+	(*HistoryQuestion)(nil),          // 5: raftlog.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),            // 6: raftlog.v1.HistoryAnswer
+	(*HistoryPart)(nil),              // 7: raftlog.v1.HistoryPart
+	(*ScheduleOperations)(nil),       // 8: raftlog.v1.ScheduleOperations
+	(*ScheduleOperationOutcome)(nil), // 9: raftlog.v1.ScheduleOperationOutcome
+	(*CopiedOperations)(nil),         // 10: raftlog.v1.CopiedOperations
+	(*ReadOwnHistoryRequest)(nil),    // 11: raftlog.v1.ReadOwnHistoryRequest
+	(*DeliverHistoryRequest)(nil),    // 12: raftlog.v1.DeliverHistoryRequest
+	(*DeliverHistoryResponse)(nil),   // 13: raftlog.v1.DeliverHistoryResponse
+	(*ConsumerCall)(nil),             // 14: raftlog.v1.ConsumerCall
+	(*ConsumerCaller)(nil),           // 15: raftlog.v1.ConsumerCaller
+	(*ConsumerAnswer)(nil),           // 16: raftlog.v1.ConsumerAnswer
+	(*HashOperationsRequest)(nil),    // 17: raftlog.v1.HashOperationsRequest
+	(*HashOperationsResponse)(nil),   // 18: raftlog.v1.HashOperationsResponse
+	(*LookUpSubjectsRequest)(nil),    // 19: raftlog.v1.LookUpSubjectsRequest
+	(*LookUpSubjectsResponse)(nil),   // 20: raftlog.v1.LookUpSubjectsResponse
+	(*ReplicateLogRequest)(nil),      // 21: raftlog.v1.ReplicateLogRequest
+	(*NodeHello)(nil),                // 22: raftlog.v1.NodeHello
+	(*Parent)(nil),                   // 23: raftlog.v1.Parent
+	(*Start)(nil),                    // 24: raftlog.v1.Start
+	(*Feed)(nil),                     // 25: raftlog.v1.Feed
+	(*PackedFeed)(nil),               // 26: raftlog.v1.PackedFeed
+	(*ReplicatedOperation)(nil),      // 27: raftlog.v1.ReplicatedOperation
+	(*TakeSnapshot)(nil),             // 28: raftlog.v1.TakeSnapshot
+	(*Snapshot)(nil),                 // 29: raftlog.v1.Snapshot
+	(*SnapshotChunk)(nil),            // 30: raftlog.v1.SnapshotChunk
+	(*SnapshotKept)(nil),             // 31: raftlog.v1.SnapshotKept
+	(*ReadIndexAnswer)(nil),          // 32: raftlog.v1.ReadIndexAnswer
+	(*Query)(nil),                    // 33: raftlog.v1.Query
+	(*ResultsWanted)(nil),            // 34: raftlog.v1.ResultsWanted
+	(*Leading)(nil),                  // 35: raftlog.v1.Leading
+	(*CommittedParking)(nil),         // 36: raftlog.v1.CommittedParking
+	(*ParkingReport)(nil),            // 37: raftlog.v1.ParkingReport
+	(*ConsumersControl)(nil),         // 38: raftlog.v1.ConsumersControl
+	(*ConsumersCheckpoint)(nil),      // 39: raftlog.v1.ConsumersCheckpoint
+	(*ExpiryReviewRequest)(nil),      // 40: raftlog.v1.ExpiryReviewRequest
+	(*ExpiryReviewResponse)(nil),     // 41: raftlog.v1.ExpiryReviewResponse
+	(*ScheduleBatch)(nil),            // 42: raftlog.v1.ScheduleBatch
+	(*ScheduleBatchFiring)(nil),      // 43: raftlog.v1.ScheduleBatchFiring
+	(*ScheduleBatchCursor)(nil),      // 44: raftlog.v1.ScheduleBatchCursor
+	(*ScheduleBatchResponse)(nil),    // 45: raftlog.v1.ScheduleBatchResponse
+	(*OutputsWanted)(nil),            // 46: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 47: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 48: raftlog.v1.ReplicateLogResponse
+	(*ArchiverCall)(nil),             // 49: raftlog.v1.ArchiverCall
+	(*Results)(nil),                  // 50: raftlog.v1.Results
+	(*OperationResult)(nil),          // 51: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 52: raftlog.v1.Place
+	(*Position)(nil),                 // 53: raftlog.v1.Position
+	(*Progress)(nil),                 // 54: raftlog.v1.Progress
+	(*SealHistory)(nil),              // 55: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 56: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 57: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 58: raftlog.v1.QueryRefused
+	nil,                              // 59: raftlog.v1.CopiedOperations.CutoffsEntry
+	nil,                              // 60: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 61: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 62: raftlog.v1.ConsumerFilter
+	(*EraseRequest)(nil),             // 63: raftlog.v1.EraseRequest
+	(*GetErasureRequest)(nil),        // 64: raftlog.v1.GetErasureRequest
+	(*EraseResponse)(nil),            // 65: raftlog.v1.EraseResponse
+	(*MemberErasure)(nil),            // 66: raftlog.v1.MemberErasure
+	(*DeclareConsumerRequest)(nil),   // 67: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 68: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 69: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 70: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 71: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 72: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 73: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 74: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 75: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 76: raftlog.v1.ResetConsumerRequest
+	(*PauseConsumerRequest)(nil),     // 77: raftlog.v1.PauseConsumerRequest
+	(*ResumeConsumerRequest)(nil),    // 78: raftlog.v1.ResumeConsumerRequest
+	(*RedeliverRequest)(nil),         // 79: raftlog.v1.RedeliverRequest
+	(*DeclareConsumerResponse)(nil),  // 80: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 81: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 82: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 83: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 84: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 85: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 86: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 87: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 88: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 89: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerResponse)(nil),    // 90: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerResponse)(nil),   // 91: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverResponse)(nil),        // 92: raftlog.v1.RedeliverResponse
+	(*Condition)(nil),                // 93: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 94: raftlog.v1.OperationTrace
+	(*PrefixExpiry)(nil),             // 95: raftlog.v1.PrefixExpiry
+	(*ExecutorStatus)(nil),           // 96: raftlog.v1.ExecutorStatus
+	(ExecutionOutcome)(0),            // 97: raftlog.v1.ExecutionOutcome
+	(*KeptHistory)(nil),              // 98: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 99: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 100: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 101: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 102: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	54, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
-	4,  // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	55, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	56, // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
-	57, // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
-	6,  // 5: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
-	7,  // 6: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
-	58, // 7: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
-	59, // 8: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
-	52, // 9: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
-	4,  // 10: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	5,  // 11: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	12, // 12: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	60, // 13: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	61, // 14: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	62, // 15: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	63, // 16: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	64, // 17: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	65, // 18: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	66, // 19: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	67, // 20: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	68, // 21: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	69, // 22: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	70, // 23: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
-	71, // 24: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
-	72, // 25: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
-	73, // 26: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	74, // 27: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	75, // 28: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	76, // 29: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	77, // 30: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	78, // 31: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	79, // 32: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	80, // 33: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	81, // 34: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	82, // 35: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	83, // 36: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
-	84, // 37: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
-	85, // 38: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
-	53, // 39: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	86, // 40: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	19, // 41: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	21, // 42: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	22, // 43: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	29, // 44: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	25, // 45: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	27, // 46: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	28, // 47: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	30, // 48: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	31, // 49: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	32, // 50: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	33, // 51: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	23, // 52: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	35, // 53: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	39, // 54: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	48, // 55: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	7,  // 56: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
-	20, // 57: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	45, // 58: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
-	26, // 59: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	45, // 60: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	24, // 61: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	87, // 62: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	87, // 63: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	45, // 64: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	26, // 65: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	37, // 66: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
-	88, // 67: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	46, // 68: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	47, // 69: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	49, // 70: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	27, // 71: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	50, // 72: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	43, // 73: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	89, // 74: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	34, // 75: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	36, // 76: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	3,  // 77: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	40, // 78: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	38, // 79: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
-	42, // 80: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
-	44, // 81: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	90, // 82: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	45, // 83: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	45, // 84: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	45, // 85: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	91, // 86: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	51, // 87: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 88: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	18, // 89: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	14, // 90: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	16, // 91: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	92, // 92: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	93, // 93: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	11, // 94: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	8,  // 95: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	9,  // 96: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	1,  // 97: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	41, // 98: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	15, // 99: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	17, // 100: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	94, // 101: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	95, // 102: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	13, // 103: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	5,  // 104: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	10, // 105: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	2,  // 106: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	98, // [98:107] is the sub-list for method output_type
-	89, // [89:98] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	61,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	5,   // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	62,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	63,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
+	64,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
+	8,   // 5: raftlog.v1.HistoryQuestion.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperations
+	7,   // 6: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
+	10,  // 7: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
+	65,  // 8: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
+	66,  // 9: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
+	9,   // 10: raftlog.v1.HistoryPart.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperationOutcome
+	59,  // 11: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
+	5,   // 12: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	6,   // 13: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	15,  // 14: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	67,  // 15: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	68,  // 16: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	69,  // 17: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	70,  // 18: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	71,  // 19: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	72,  // 20: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	73,  // 21: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	74,  // 22: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	75,  // 23: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	76,  // 24: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	77,  // 25: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
+	78,  // 26: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
+	79,  // 27: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
+	80,  // 28: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	81,  // 29: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	82,  // 30: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	83,  // 31: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	84,  // 32: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	85,  // 33: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	86,  // 34: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	87,  // 35: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	88,  // 36: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	89,  // 37: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	90,  // 38: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
+	91,  // 39: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
+	92,  // 40: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
+	60,  // 41: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	93,  // 42: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	22,  // 43: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	24,  // 44: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	25,  // 45: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
+	32,  // 46: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	28,  // 47: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	30,  // 48: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	31,  // 49: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	33,  // 50: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	34,  // 51: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	35,  // 52: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	36,  // 53: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	26,  // 54: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	38,  // 55: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	46,  // 56: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	55,  // 57: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	10,  // 58: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	23,  // 59: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	52,  // 60: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
+	29,  // 61: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	52,  // 62: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	27,  // 63: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	94,  // 64: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	94,  // 65: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	52,  // 66: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	29,  // 67: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	40,  // 68: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
+	45,  // 69: raftlog.v1.ConsumersControl.schedules_settled:type_name -> raftlog.v1.ScheduleBatchResponse
+	95,  // 70: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	43,  // 71: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
+	44,  // 72: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
+	0,   // 73: raftlog.v1.ScheduleBatch.obstacle:type_name -> raftlog.v1.ScheduleWalkObstacle
+	53,  // 74: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	54,  // 75: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	56,  // 76: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	30,  // 77: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	57,  // 78: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	50,  // 79: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	96,  // 80: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	37,  // 81: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	39,  // 82: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	4,   // 83: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	47,  // 84: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	41,  // 85: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
+	49,  // 86: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
+	42,  // 87: raftlog.v1.ReplicateLogResponse.schedules:type_name -> raftlog.v1.ScheduleBatch
+	51,  // 88: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	97,  // 89: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	52,  // 90: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	52,  // 91: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	52,  // 92: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	98,  // 93: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	58,  // 94: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	1,   // 95: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	21,  // 96: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	17,  // 97: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	19,  // 98: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	99,  // 99: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	100, // 100: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	14,  // 101: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	11,  // 102: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	12,  // 103: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	2,   // 104: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	48,  // 105: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	18,  // 106: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	20,  // 107: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	101, // 108: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	102, // 109: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	16,  // 110: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	6,   // 111: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	13,  // 112: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	3,   // 113: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	105, // [105:114] is the sub-list for method output_type
+	96,  // [96:105] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -5463,12 +6117,15 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*HistoryQuestion_Copy)(nil),
 		(*HistoryQuestion_ErasureRange)(nil),
 		(*HistoryQuestion_Erasure)(nil),
+		(*HistoryQuestion_CutoffsInCluster)(nil),
+		(*HistoryQuestion_FiredBeforeErasure)(nil),
+		(*HistoryQuestion_ScheduleOutcomes)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[4].OneofWrappers = []any{
 		(*HistoryAnswer_Part)(nil),
 		(*HistoryAnswer_FirstIndex)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[10].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[12].OneofWrappers = []any{
 		(*ConsumerCall_Declare)(nil),
 		(*ConsumerCall_Get)(nil),
 		(*ConsumerCall_List)(nil),
@@ -5483,7 +6140,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerCall_Resume)(nil),
 		(*ConsumerCall_Redeliver)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[12].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[14].OneofWrappers = []any{
 		(*ConsumerAnswer_Declare)(nil),
 		(*ConsumerAnswer_Get)(nil),
 		(*ConsumerAnswer_List)(nil),
@@ -5498,7 +6155,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerAnswer_Resume)(nil),
 		(*ConsumerAnswer_Redeliver)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[17].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{
 		(*ReplicateLogRequest_Hello)(nil),
 		(*ReplicateLogRequest_Start)(nil),
 		(*ReplicateLogRequest_Feed)(nil),
@@ -5516,16 +6173,17 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_SealHistory)(nil),
 		(*ReplicateLogRequest_Copied)(nil),
 		(*ReplicateLogRequest_RejectOldArchivers)(nil),
+		(*ReplicateLogRequest_Cutoffs)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[20].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[22].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
 		(*Start_CutTo)(nil),
 		(*Start_WaitUntil)(nil),
 		(*Start_Restore)(nil),
 		(*Start_BeginAfter)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[32].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[36].OneofWrappers = []any{
 		(*ConsumersControl_Load)(nil),
 		(*ConsumersControl_Begin)(nil),
 		(*ConsumersControl_Committed)(nil),
@@ -5535,8 +6193,10 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_LogTimeMicros)(nil),
 		(*ConsumersControl_ReviewExpiry)(nil),
 		(*ConsumersControl_OpenGateLogTimeMicros)(nil),
+		(*ConsumersControl_SchedulesSettled)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[46].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
 		(*ReplicateLogResponse_ReadIndex)(nil),
@@ -5550,15 +6210,16 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_Outputs)(nil),
 		(*ReplicateLogResponse_Expiry)(nil),
 		(*ReplicateLogResponse_ArchiverCall)(nil),
+		(*ReplicateLogResponse_Schedules)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[43].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[49].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   53,
+			NumEnums:      2,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

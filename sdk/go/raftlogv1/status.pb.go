@@ -572,8 +572,13 @@ type NodeStatus struct {
 	History *HistoryStatus `protobuf:"bytes,54,opt,name=history,proto3" json:"history,omitempty"`
 	// Absent while the features of level 6 may be used, and from old versions.
 	FeatureGate *FeatureGateStatus `protobuf:"bytes,70,opt,name=feature_gate,json=featureGate,proto3" json:"feature_gate,omitempty"`
+	// Names, for people, an archiver that is too old for the features that the cluster has used. Empty once a newer archiver has called, or 48
+	// hours after the last call. Only the leader knows of all archivers.
+	RejectedArchiver string `protobuf:"bytes,71,opt,name=rejected_archiver,json=rejectedArchiver,proto3" json:"rejected_archiver,omitempty"`
 	// Absent if the node has no --expire and knows of no cutoff, and from old versions.
-	Expiry        *ExpiryStatus `protobuf:"bytes,60,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	Expiry *ExpiryStatus `protobuf:"bytes,60,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	// Only from a leader whose replicator has found a schedule in the log.
+	Schedules     *ScheduleStatus `protobuf:"bytes,80,opt,name=schedules,proto3" json:"schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -993,11 +998,80 @@ func (x *NodeStatus) GetFeatureGate() *FeatureGateStatus {
 	return nil
 }
 
+func (x *NodeStatus) GetRejectedArchiver() string {
+	if x != nil {
+		return x.RejectedArchiver
+	}
+	return ""
+}
+
 func (x *NodeStatus) GetExpiry() *ExpiryStatus {
 	if x != nil {
 		return x.Expiry
 	}
 	return nil
+}
+
+func (x *NodeStatus) GetSchedules() *ScheduleStatus {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+// The leader's progress in firing schedules.
+type ScheduleStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// No pending schedule is later than this, rounded down. It also grows while the leader cannot search for due schedules.
+	LateSeconds uint64 `protobuf:"varint,1,opt,name=late_seconds,json=lateSeconds,proto3" json:"late_seconds,omitempty"`
+	// Why no schedule fires now: one line, for people, which says what to do. Empty if they fire, also during a backlog.
+	Obstacle      string `protobuf:"bytes,2,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleStatus) Reset() {
+	*x = ScheduleStatus{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleStatus) ProtoMessage() {}
+
+func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
+func (*ScheduleStatus) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ScheduleStatus) GetLateSeconds() uint64 {
+	if x != nil {
+		return x.LateSeconds
+	}
+	return 0
+}
+
+func (x *ScheduleStatus) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
 }
 
 // Expiry by prefix. The leader's rules apply, so other members report only configured_rules and grace_milliseconds.
@@ -1016,7 +1090,7 @@ type ExpiryStatus struct {
 
 func (x *ExpiryStatus) Reset() {
 	*x = ExpiryStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1102,7 @@ func (x *ExpiryStatus) String() string {
 func (*ExpiryStatus) ProtoMessage() {}
 
 func (x *ExpiryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1115,7 @@ func (x *ExpiryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryStatus.ProtoReflect.Descriptor instead.
 func (*ExpiryStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ExpiryStatus) GetConfiguredRules() []string {
@@ -1084,7 +1158,7 @@ type ExpiryObstacle struct {
 
 func (x *ExpiryObstacle) Reset() {
 	*x = ExpiryObstacle{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1096,7 +1170,7 @@ func (x *ExpiryObstacle) String() string {
 func (*ExpiryObstacle) ProtoMessage() {}
 
 func (x *ExpiryObstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1109,7 +1183,7 @@ func (x *ExpiryObstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryObstacle.ProtoReflect.Descriptor instead.
 func (*ExpiryObstacle) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExpiryObstacle) GetKind() ExpiryObstacleKind {
@@ -1157,7 +1231,7 @@ type PrefixExpiry struct {
 
 func (x *PrefixExpiry) Reset() {
 	*x = PrefixExpiry{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1243,7 @@ func (x *PrefixExpiry) String() string {
 func (*PrefixExpiry) ProtoMessage() {}
 
 func (x *PrefixExpiry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1256,7 @@ func (x *PrefixExpiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefixExpiry.ProtoReflect.Descriptor instead.
 func (*PrefixExpiry) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PrefixExpiry) GetPrefix() string {
@@ -1283,7 +1357,7 @@ type ExpiryHold struct {
 
 func (x *ExpiryHold) Reset() {
 	*x = ExpiryHold{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1369,7 @@ func (x *ExpiryHold) String() string {
 func (*ExpiryHold) ProtoMessage() {}
 
 func (x *ExpiryHold) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1382,7 @@ func (x *ExpiryHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryHold.ProtoReflect.Descriptor instead.
 func (*ExpiryHold) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExpiryHold) GetConsumer() string {
@@ -1353,7 +1427,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1439,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1452,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HistoryStatus) GetState() HistoryState {
@@ -1462,7 +1536,7 @@ type KeptHistory struct {
 
 func (x *KeptHistory) Reset() {
 	*x = KeptHistory{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1548,7 @@ func (x *KeptHistory) String() string {
 func (*KeptHistory) ProtoMessage() {}
 
 func (x *KeptHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1561,7 @@ func (x *KeptHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptHistory.ProtoReflect.Descriptor instead.
 func (*KeptHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *KeptHistory) GetKeptThrough() uint64 {
@@ -1587,7 +1661,7 @@ type NotReadyReason struct {
 
 func (x *NotReadyReason) Reset() {
 	*x = NotReadyReason{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1673,7 @@ func (x *NotReadyReason) String() string {
 func (*NotReadyReason) ProtoMessage() {}
 
 func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1686,7 @@ func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotReadyReason.ProtoReflect.Descriptor instead.
 func (*NotReadyReason) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NotReadyReason) GetKind() NotReadyKind {
@@ -1642,7 +1716,7 @@ type FeatureGateStatus struct {
 
 func (x *FeatureGateStatus) Reset() {
 	*x = FeatureGateStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1654,7 +1728,7 @@ func (x *FeatureGateStatus) String() string {
 func (*FeatureGateStatus) ProtoMessage() {}
 
 func (x *FeatureGateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1667,7 +1741,7 @@ func (x *FeatureGateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeatureGateStatus.ProtoReflect.Descriptor instead.
 func (*FeatureGateStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FeatureGateStatus) GetOldArchiver() string {
@@ -1700,7 +1774,7 @@ type FeatureLevelWait struct {
 
 func (x *FeatureLevelWait) Reset() {
 	*x = FeatureLevelWait{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[9]
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1786,7 @@ func (x *FeatureLevelWait) String() string {
 func (*FeatureLevelWait) ProtoMessage() {}
 
 func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[9]
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1799,7 @@ func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeatureLevelWait.ProtoReflect.Descriptor instead.
 func (*FeatureLevelWait) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FeatureLevelWait) GetKind() FeatureLevelWaitKind {
@@ -1768,7 +1842,7 @@ type SnapshotFailure struct {
 
 func (x *SnapshotFailure) Reset() {
 	*x = SnapshotFailure{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[10]
+	mi := &file_raftlog_v1_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1780,7 +1854,7 @@ func (x *SnapshotFailure) String() string {
 func (*SnapshotFailure) ProtoMessage() {}
 
 func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[10]
+	mi := &file_raftlog_v1_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1793,7 +1867,7 @@ func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotFailure.ProtoReflect.Descriptor instead.
 func (*SnapshotFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SnapshotFailure) GetMessage() string {
@@ -1824,7 +1898,7 @@ type UnreachableMember struct {
 
 func (x *UnreachableMember) Reset() {
 	*x = UnreachableMember{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[11]
+	mi := &file_raftlog_v1_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +1910,7 @@ func (x *UnreachableMember) String() string {
 func (*UnreachableMember) ProtoMessage() {}
 
 func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[11]
+	mi := &file_raftlog_v1_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +1923,7 @@ func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreachableMember.ProtoReflect.Descriptor instead.
 func (*UnreachableMember) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UnreachableMember) GetMemberId() uint64 {
@@ -1892,7 +1966,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[12]
+	mi := &file_raftlog_v1_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1978,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[12]
+	mi := &file_raftlog_v1_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +1991,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Leader) GetMemberId() uint64 {
@@ -1969,7 +2043,7 @@ type MemberProgress struct {
 
 func (x *MemberProgress) Reset() {
 	*x = MemberProgress{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[13]
+	mi := &file_raftlog_v1_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1981,7 +2055,7 @@ func (x *MemberProgress) String() string {
 func (*MemberProgress) ProtoMessage() {}
 
 func (x *MemberProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[13]
+	mi := &file_raftlog_v1_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1994,7 +2068,7 @@ func (x *MemberProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberProgress.ProtoReflect.Descriptor instead.
 func (*MemberProgress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MemberProgress) GetMemberId() uint64 {
@@ -2110,7 +2184,7 @@ type ReplicatorStatus struct {
 
 func (x *ReplicatorStatus) Reset() {
 	*x = ReplicatorStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[14]
+	mi := &file_raftlog_v1_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2122,7 +2196,7 @@ func (x *ReplicatorStatus) String() string {
 func (*ReplicatorStatus) ProtoMessage() {}
 
 func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[14]
+	mi := &file_raftlog_v1_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2135,7 +2209,7 @@ func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatorStatus.ProtoReflect.Descriptor instead.
 func (*ReplicatorStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReplicatorStatus) GetConnected() bool {
@@ -2238,7 +2312,7 @@ type ExecutionBacklog struct {
 
 func (x *ExecutionBacklog) Reset() {
 	*x = ExecutionBacklog{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[15]
+	mi := &file_raftlog_v1_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2324,7 @@ func (x *ExecutionBacklog) String() string {
 func (*ExecutionBacklog) ProtoMessage() {}
 
 func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[15]
+	mi := &file_raftlog_v1_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2337,7 @@ func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecutionBacklog.ProtoReflect.Descriptor instead.
 func (*ExecutionBacklog) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExecutionBacklog) GetPace() ExecutionPace {
@@ -2299,7 +2373,7 @@ var File_raftlog_v1_status_proto protoreflect.FileDescriptor
 const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x17raftlog/v1/status.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xbc\x12\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xa3\x13\n" +
 	"\n" +
 	"NodeStatus\x12\x1d\n" +
 	"\n" +
@@ -2370,10 +2444,15 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x128\n" +
 	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01\x123\n" +
 	"\ahistory\x186 \x01(\v2\x19.raftlog.v1.HistoryStatusR\ahistory\x12@\n" +
-	"\ffeature_gate\x18F \x01(\v2\x1d.raftlog.v1.FeatureGateStatusR\vfeatureGate\x120\n" +
-	"\x06expiry\x18< \x01(\v2\x18.raftlog.v1.ExpiryStatusR\x06expiryB\x0e\n" +
+	"\ffeature_gate\x18F \x01(\v2\x1d.raftlog.v1.FeatureGateStatusR\vfeatureGate\x12+\n" +
+	"\x11rejected_archiver\x18G \x01(\tR\x10rejectedArchiver\x120\n" +
+	"\x06expiry\x18< \x01(\v2\x18.raftlog.v1.ExpiryStatusR\x06expiry\x128\n" +
+	"\tschedules\x18P \x01(\v2\x1a.raftlog.v1.ScheduleStatusR\tschedulesB\x0e\n" +
 	"\f_commit_hashB\x19\n" +
-	"\x17_log_time_offset_micros\"\xd6\x01\n" +
+	"\x17_log_time_offset_micros\"O\n" +
+	"\x0eScheduleStatus\x12!\n" +
+	"\flate_seconds\x18\x01 \x01(\x04R\vlateSeconds\x12\x1a\n" +
+	"\bobstacle\x18\x02 \x01(\tR\bobstacle\"\xd6\x01\n" +
 	"\fExpiryStatus\x12)\n" +
 	"\x10configured_rules\x18\x01 \x03(\tR\x0fconfiguredRules\x12-\n" +
 	"\x12grace_milliseconds\x18\x02 \x01(\x04R\x11graceMilliseconds\x126\n" +
@@ -2558,7 +2637,7 @@ func file_raftlog_v1_status_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_raftlog_v1_status_proto_goTypes = []any{
 	(Role)(0),                 // 0: raftlog.v1.Role
 	(ExpiryObstacleKind)(0),   // 1: raftlog.v1.ExpiryObstacleKind
@@ -2568,55 +2647,57 @@ var file_raftlog_v1_status_proto_goTypes = []any{
 	(FeatureLevelWaitKind)(0), // 5: raftlog.v1.FeatureLevelWaitKind
 	(ExecutionPace)(0),        // 6: raftlog.v1.ExecutionPace
 	(*NodeStatus)(nil),        // 7: raftlog.v1.NodeStatus
-	(*ExpiryStatus)(nil),      // 8: raftlog.v1.ExpiryStatus
-	(*ExpiryObstacle)(nil),    // 9: raftlog.v1.ExpiryObstacle
-	(*PrefixExpiry)(nil),      // 10: raftlog.v1.PrefixExpiry
-	(*ExpiryHold)(nil),        // 11: raftlog.v1.ExpiryHold
-	(*HistoryStatus)(nil),     // 12: raftlog.v1.HistoryStatus
-	(*KeptHistory)(nil),       // 13: raftlog.v1.KeptHistory
-	(*NotReadyReason)(nil),    // 14: raftlog.v1.NotReadyReason
-	(*FeatureGateStatus)(nil), // 15: raftlog.v1.FeatureGateStatus
-	(*FeatureLevelWait)(nil),  // 16: raftlog.v1.FeatureLevelWait
-	(*SnapshotFailure)(nil),   // 17: raftlog.v1.SnapshotFailure
-	(*UnreachableMember)(nil), // 18: raftlog.v1.UnreachableMember
-	(*Leader)(nil),            // 19: raftlog.v1.Leader
-	(*MemberProgress)(nil),    // 20: raftlog.v1.MemberProgress
-	(*ReplicatorStatus)(nil),  // 21: raftlog.v1.ReplicatorStatus
-	(*ExecutionBacklog)(nil),  // 22: raftlog.v1.ExecutionBacklog
-	(*Configuration)(nil),     // 23: raftlog.v1.Configuration
-	(*ExecutorStatus)(nil),    // 24: raftlog.v1.ExecutorStatus
+	(*ScheduleStatus)(nil),    // 8: raftlog.v1.ScheduleStatus
+	(*ExpiryStatus)(nil),      // 9: raftlog.v1.ExpiryStatus
+	(*ExpiryObstacle)(nil),    // 10: raftlog.v1.ExpiryObstacle
+	(*PrefixExpiry)(nil),      // 11: raftlog.v1.PrefixExpiry
+	(*ExpiryHold)(nil),        // 12: raftlog.v1.ExpiryHold
+	(*HistoryStatus)(nil),     // 13: raftlog.v1.HistoryStatus
+	(*KeptHistory)(nil),       // 14: raftlog.v1.KeptHistory
+	(*NotReadyReason)(nil),    // 15: raftlog.v1.NotReadyReason
+	(*FeatureGateStatus)(nil), // 16: raftlog.v1.FeatureGateStatus
+	(*FeatureLevelWait)(nil),  // 17: raftlog.v1.FeatureLevelWait
+	(*SnapshotFailure)(nil),   // 18: raftlog.v1.SnapshotFailure
+	(*UnreachableMember)(nil), // 19: raftlog.v1.UnreachableMember
+	(*Leader)(nil),            // 20: raftlog.v1.Leader
+	(*MemberProgress)(nil),    // 21: raftlog.v1.MemberProgress
+	(*ReplicatorStatus)(nil),  // 22: raftlog.v1.ReplicatorStatus
+	(*ExecutionBacklog)(nil),  // 23: raftlog.v1.ExecutionBacklog
+	(*Configuration)(nil),     // 24: raftlog.v1.Configuration
+	(*ExecutorStatus)(nil),    // 25: raftlog.v1.ExecutorStatus
 }
 var file_raftlog_v1_status_proto_depIdxs = []int32{
 	0,  // 0: raftlog.v1.NodeStatus.role:type_name -> raftlog.v1.Role
-	19, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
-	23, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
-	20, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
-	21, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
-	23, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
-	17, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
-	18, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
-	14, // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
-	16, // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
-	12, // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
-	15, // 11: raftlog.v1.NodeStatus.feature_gate:type_name -> raftlog.v1.FeatureGateStatus
-	8,  // 12: raftlog.v1.NodeStatus.expiry:type_name -> raftlog.v1.ExpiryStatus
-	9,  // 13: raftlog.v1.ExpiryStatus.obstacle:type_name -> raftlog.v1.ExpiryObstacle
-	10, // 14: raftlog.v1.ExpiryStatus.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	1,  // 15: raftlog.v1.ExpiryObstacle.kind:type_name -> raftlog.v1.ExpiryObstacleKind
-	2,  // 16: raftlog.v1.PrefixExpiry.state:type_name -> raftlog.v1.PrefixExpiryState
-	11, // 17: raftlog.v1.PrefixExpiry.hold:type_name -> raftlog.v1.ExpiryHold
-	3,  // 18: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
-	13, // 19: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
-	4,  // 20: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
-	5,  // 21: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
-	24, // 22: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
-	22, // 23: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
-	6,  // 24: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
-	25, // [25:25] is the sub-list for method output_type
-	25, // [25:25] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	20, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
+	24, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
+	21, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
+	22, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
+	24, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
+	18, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
+	19, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
+	15, // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
+	17, // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
+	13, // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
+	16, // 11: raftlog.v1.NodeStatus.feature_gate:type_name -> raftlog.v1.FeatureGateStatus
+	9,  // 12: raftlog.v1.NodeStatus.expiry:type_name -> raftlog.v1.ExpiryStatus
+	8,  // 13: raftlog.v1.NodeStatus.schedules:type_name -> raftlog.v1.ScheduleStatus
+	10, // 14: raftlog.v1.ExpiryStatus.obstacle:type_name -> raftlog.v1.ExpiryObstacle
+	11, // 15: raftlog.v1.ExpiryStatus.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	1,  // 16: raftlog.v1.ExpiryObstacle.kind:type_name -> raftlog.v1.ExpiryObstacleKind
+	2,  // 17: raftlog.v1.PrefixExpiry.state:type_name -> raftlog.v1.PrefixExpiryState
+	12, // 18: raftlog.v1.PrefixExpiry.hold:type_name -> raftlog.v1.ExpiryHold
+	3,  // 19: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
+	14, // 20: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
+	4,  // 21: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
+	5,  // 22: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
+	25, // 23: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
+	23, // 24: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
+	6,  // 25: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_status_proto_init() }
@@ -2627,15 +2708,15 @@ func file_raftlog_v1_status_proto_init() {
 	file_raftlog_v1_executor_proto_init()
 	file_raftlog_v1_member_proto_init()
 	file_raftlog_v1_status_proto_msgTypes[0].OneofWrappers = []any{}
-	file_raftlog_v1_status_proto_msgTypes[3].OneofWrappers = []any{}
-	file_raftlog_v1_status_proto_msgTypes[13].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[4].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_status_proto_rawDesc), len(file_raftlog_v1_status_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

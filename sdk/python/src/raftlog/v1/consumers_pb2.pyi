@@ -624,6 +624,7 @@ class ConsumerCauses(_message.Message):
     LONGEST_LEASED_FIELD_NUMBER: _builtins.int
     UNSERVED_FIELD_NUMBER: _builtins.int
     OLDEST_POSTPONED_FIELD_NUMBER: _builtins.int
+    OLDEST_DELAYED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def oldest_failing(self) -> Global___Queue:
         """The failing queue with the lowest index."""
@@ -640,6 +641,10 @@ class ConsumerCauses(_message.Message):
     def oldest_postponed(self) -> Global___Queue:
         """The postponed queue with the lowest index."""
 
+    @_builtins.property
+    def oldest_delayed(self) -> Global___Queue:
+        """The queue with the lowest index that waits after a NACK with a delay and without an error."""
+
     def __init__(
         self,
         *,
@@ -647,10 +652,11 @@ class ConsumerCauses(_message.Message):
         longest_leased: Global___Queue | None = ...,
         unserved: Global___ConsumerFilter | None = ...,
         oldest_postponed: Global___Queue | None = ...,
+        oldest_delayed: Global___Queue | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "oldest_postponed", b"oldest_postponed", "unserved", b"unserved"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_delayed", b"oldest_delayed", "oldest_failing", b"oldest_failing", "oldest_postponed", b"oldest_postponed", "unserved", b"unserved"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "oldest_postponed", b"oldest_postponed", "unserved", b"unserved"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_delayed", b"oldest_delayed", "oldest_failing", b"oldest_failing", "oldest_postponed", b"oldest_postponed", "unserved", b"unserved"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

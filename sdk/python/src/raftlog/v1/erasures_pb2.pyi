@@ -98,14 +98,19 @@ class EraseResponse(_message.Message):
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     THROUGH_FIELD_NUMBER: _builtins.int
     COVERS_EXPIRED_FIELD_NUMBER: _builtins.int
+    HAS_SCHEDULES_FIELD_NUMBER: _builtins.int
     index: _builtins.int
-    """The index of the $erase operation; 0 after a dry run."""
+    """The index of the $erase operation; 0 after a dry run. If selected schedules have fired after through, further $erase operations select
+    the fired operations, and this is the index of the last.
+    """
     first_index: _builtins.int
     """The first operation that is selected, which may be a stub already; 0 if there is none."""
     through: _builtins.int
     """No later operation is selected. With before_micros, it may be below the value in the request."""
     covers_expired: _builtins.bool
     """The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches."""
+    has_schedules: _builtins.bool
+    """The log may have schedules. Those of the selected subjects are selected too."""
     def __init__(
         self,
         *,
@@ -113,10 +118,11 @@ class EraseResponse(_message.Message):
         first_index: _builtins.int = ...,
         through: _builtins.int = ...,
         covers_expired: _builtins.bool = ...,
+        has_schedules: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["covers_expired", b"covers_expired", "first_index", b"first_index", "index", b"index", "through", b"through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["covers_expired", b"covers_expired", "first_index", b"first_index", "has_schedules", b"has_schedules", "index", b"index", "through", b"through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -17,6 +18,30 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _ScheduleListing:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ScheduleListingEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ScheduleListing.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    SCHEDULE_LISTING_UNSPECIFIED: _ScheduleListing.ValueType  # 0
+    """None: the call lists subjects."""
+    SCHEDULE_LISTING_BY_PREFIX: _ScheduleListing.ValueType  # 1
+    """Those of all subjects that begin with prefix."""
+    SCHEDULE_LISTING_BY_SUBJECT: _ScheduleListing.ValueType  # 2
+    """Those of the subject that equals prefix."""
+
+class ScheduleListing(_ScheduleListing, metaclass=_ScheduleListingEnumTypeWrapper):
+    """The pending schedules that ListSubjects returns."""
+
+SCHEDULE_LISTING_UNSPECIFIED: ScheduleListing.ValueType  # 0
+"""None: the call lists subjects."""
+SCHEDULE_LISTING_BY_PREFIX: ScheduleListing.ValueType  # 1
+"""Those of all subjects that begin with prefix."""
+SCHEDULE_LISTING_BY_SUBJECT: ScheduleListing.ValueType  # 2
+"""Those of the subject that equals prefix."""
+Global___ScheduleListing: _TypeAlias = ScheduleListing  # noqa: Y015
 
 @_typing.final
 class LoggedOperation(_message.Message):
@@ -129,6 +154,7 @@ class WatchRequest(_message.Message):
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
     SKIP_EXPIRED_FIELD_NUMBER: _builtins.int
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    EXPIRY_CHECKSUM_FIELD_NUMBER: _builtins.int
     WITH_HOLES_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     """0 means 1. Must be 0 if resume_token is set."""
@@ -163,6 +189,7 @@ class WatchRequest(_message.Message):
     skip_expired: _builtins.bool
     """As in ReadRequest."""
     expired_through: _builtins.int
+    expiry_checksum: _builtins.int
     with_holes: _builtins.bool
     """For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index."""
     @_builtins.property
@@ -188,11 +215,12 @@ class WatchRequest(_message.Message):
         since_micros: _builtins.int = ...,
         skip_expired: _builtins.bool = ...,
         expired_through: _builtins.int | None = ...,
+        expiry_checksum: _builtins.int = ...,
         with_holes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "expired_through", b"expired_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "archiver", b"archiver", "expired_through", b"expired_through", "feature_level_max", b"feature_level_max", "from_index", b"from_index", "keep_alive", b"keep_alive", "resume_token", b"resume_token", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "until_current", b"until_current", "with_holes", b"with_holes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "archiver", b"archiver", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "feature_level_max", b"feature_level_max", "from_index", b"from_index", "keep_alive", b"keep_alive", "resume_token", b"resume_token", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "until_current", b"until_current", "with_holes", b"with_holes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__expired_through: _TypeAlias = _typing.Literal["expired_through"]  # noqa: Y015
     _WhichOneofArgType__expired_through: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through"]  # noqa: Y015
@@ -232,6 +260,7 @@ class WatchResponse(_message.Message):
     LAST_ERASURE_FIELD_NUMBER: _builtins.int
     AWAITS_LEADER_FIELD_NUMBER: _builtins.int
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    EXPIRY_CHECKSUM_FIELD_NUMBER: _builtins.int
     CUTOFFS_FIELD_NUMBER: _builtins.int
     EXPIRY_GENERATION_FIELD_NUMBER: _builtins.int
     commit_index: _builtins.int
@@ -252,6 +281,7 @@ class WatchResponse(_message.Message):
     """No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale."""
     expired_through: _builtins.int
     """As in ReadResponse."""
+    expiry_checksum: _builtins.int
     expiry_generation: _builtins.int
     """Rises whenever more operations expire. A cache of earlier messages is outdated then."""
     @_builtins.property
@@ -271,12 +301,13 @@ class WatchResponse(_message.Message):
         last_erasure: _builtins.int = ...,
         awaits_leader: _builtins.bool = ...,
         expired_through: _builtins.int = ...,
+        expiry_checksum: _builtins.int = ...,
         cutoffs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         expiry_generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "searched_through", b"searched_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "awaits_leader", b"awaits_leader", "commit_index", b"commit_index", "cutoffs", b"cutoffs", "expired_through", b"expired_through", "expiry_generation", b"expiry_generation", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "awaits_leader", b"awaits_leader", "commit_index", b"commit_index", "cutoffs", b"cutoffs", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "expiry_generation", b"expiry_generation", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__searched_through: _TypeAlias = _typing.Literal["searched_through"]  # noqa: Y015
     _WhichOneofArgType__searched_through: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through"]  # noqa: Y015
@@ -298,6 +329,7 @@ class ReadRequest(_message.Message):
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
     SKIP_EXPIRED_FIELD_NUMBER: _builtins.int
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    EXPIRY_CHECKSUM_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     """0 means 1."""
     to_index: _builtins.int
@@ -317,6 +349,10 @@ class ReadRequest(_message.Message):
     expired_through: _builtins.int
     """To continue an earlier call: expired_through of its first response, even if that is 0. The call passes over operations that have
     expired up to this index, and fails if it could select a later one that has expired.
+    """
+    expiry_checksum: _builtins.int
+    """With expired_through: expiry_checksum of the same response, or 0. The call then also fails at operations below that index which
+    another rule has expired since.
     """
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -339,10 +375,11 @@ class ReadRequest(_message.Message):
         since_micros: _builtins.int = ...,
         skip_expired: _builtins.bool = ...,
         expired_through: _builtins.int | None = ...,
+        expiry_checksum: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "expired_through", b"expired_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "expired_through", b"expired_through", "from_index", b"from_index", "last", b"last", "limit", b"limit", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "to_index", b"to_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through", "allow_stale", b"allow_stale", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "from_index", b"from_index", "last", b"last", "limit", b"limit", "since_micros", b"since_micros", "skip_expired", b"skip_expired", "subject_prefixes", b"subject_prefixes", "subjects", b"subjects", "to_index", b"to_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__expired_through: _TypeAlias = _typing.Literal["expired_through"]  # noqa: Y015
     _WhichOneofArgType__expired_through: _TypeAlias = _typing.Literal["_expired_through", b"_expired_through"]  # noqa: Y015
@@ -359,6 +396,7 @@ class ReadResponse(_message.Message):
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
     SINCE_INDEX_FIELD_NUMBER: _builtins.int
     EXPIRED_THROUGH_FIELD_NUMBER: _builtins.int
+    EXPIRY_CHECKSUM_FIELD_NUMBER: _builtins.int
     commit_index: _builtins.int
     searched_through: _builtins.int
     """No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
@@ -370,6 +408,8 @@ class ReadResponse(_message.Message):
     """If not 0, the result may lack operations up to this index, because they have expired. The indexes of a call without a filter then have
     gaps, and a submission may be incomplete. Only with skip_expired can it rise after the first message.
     """
+    expiry_checksum: _builtins.int
+    """Identifies the cutoffs that the filter overlaps, of which expired_through is only the highest. 0 if expired_through is 0."""
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedOperation]: ...
     def __init__(
@@ -380,10 +420,11 @@ class ReadResponse(_message.Message):
         searched_through: _builtins.int | None = ...,
         since_index: _builtins.int = ...,
         expired_through: _builtins.int = ...,
+        expiry_checksum: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "searched_through", b"searched_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "expired_through", b"expired_through", "operations", b"operations", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "expired_through", b"expired_through", "expiry_checksum", b"expiry_checksum", "operations", b"operations", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__searched_through: _TypeAlias = _typing.Literal["searched_through"]  # noqa: Y015
     _WhichOneofArgType__searched_through: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through"]  # noqa: Y015
@@ -487,8 +528,9 @@ class ListSubjectsRequest(_message.Message):
     FROM_INDEX_FIELD_NUMBER: _builtins.int
     TO_INDEX_FIELD_NUMBER: _builtins.int
     WITH_OPERATIONS_FIELD_NUMBER: _builtins.int
+    SCHEDULES_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
-    """Only subjects that begin with this text. Empty: all subjects."""
+    """Only subjects that begin with this text. Empty: all subjects, except those that begin with "$schedule/"."""
     after: _builtins.str
     """Only subjects after this text in byte order: next of the previous page."""
     limit: _builtins.int
@@ -501,6 +543,10 @@ class ListSubjectsRequest(_message.Message):
     """
     with_operations: _builtins.bool
     """Also return the latest operation of each subject."""
+    schedules: Global___ScheduleListing.ValueType
+    """List pending schedules instead of subjects. with_operations has no effect then. Servers of version 0.4.0 ignore it: reject a response
+    without lists_schedules.
+    """
     def __init__(
         self,
         *,
@@ -510,10 +556,11 @@ class ListSubjectsRequest(_message.Message):
         from_index: _builtins.int = ...,
         to_index: _builtins.int = ...,
         with_operations: _builtins.bool = ...,
+        schedules: Global___ScheduleListing.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "from_index", b"from_index", "limit", b"limit", "prefix", b"prefix", "to_index", b"to_index", "with_operations", b"with_operations"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "from_index", b"from_index", "limit", b"limit", "prefix", b"prefix", "schedules", b"schedules", "to_index", b"to_index", "with_operations", b"with_operations"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -528,26 +575,69 @@ class ListSubjectsResponse(_message.Message):
     SUBJECTS_FIELD_NUMBER: _builtins.int
     NEXT_FIELD_NUMBER: _builtins.int
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
+    SCHEDULES_FIELD_NUMBER: _builtins.int
+    LISTS_SCHEDULES_FIELD_NUMBER: _builtins.int
     next: _builtins.str
     """The value of after for the next page; empty at the end of the list. A page that is short or empty is not the end."""
     searched_through: _builtins.int
     """The page shows the log up to this index. A watch from the next index on continues without a gap."""
+    lists_schedules: _builtins.bool
+    """The page has schedules instead of subjects, as requested."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedSubject]: ...
+    @_builtins.property
+    def schedules(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedSchedule]:
+        """In the byte order of SUBJECT#NAME."""
+
     def __init__(
         self,
         *,
         subjects: _abc.Iterable[Global___ListedSubject] | None = ...,
         next: _builtins.str = ...,
         searched_through: _builtins.int = ...,
+        schedules: _abc.Iterable[Global___ListedSchedule] | None = ...,
+        lists_schedules: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["next", b"next", "searched_through", b"searched_through", "subjects", b"subjects"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lists_schedules", b"lists_schedules", "next", b"next", "schedules", b"schedules", "searched_through", b"searched_through", "subjects", b"subjects"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListSubjectsResponse: _TypeAlias = ListSubjectsResponse  # noqa: Y015
+
+@_typing.final
+class ListedSchedule(_message.Message):
+    """A schedule that is pending."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SUBJECT_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    subject: _builtins.str
+    """The subject to which the operation will be appended."""
+    name: _builtins.str
+    due_time_micros: _builtins.int
+    """Unix time in microseconds."""
+    index: _builtins.int
+    """The index of the operation that has set the schedule."""
+    def __init__(
+        self,
+        *,
+        subject: _builtins.str = ...,
+        name: _builtins.str = ...,
+        due_time_micros: _builtins.int = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["due_time_micros", b"due_time_micros", "index", b"index", "name", b"name", "subject", b"subject"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListedSchedule: _TypeAlias = ListedSchedule  # noqa: Y015
 
 @_typing.final
 class ListedSubject(_message.Message):

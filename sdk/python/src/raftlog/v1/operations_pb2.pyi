@@ -584,6 +584,13 @@ Global___AppendSubmission: _TypeAlias = AppendSubmission  # noqa: Y015
 
 @_typing.final
 class NewOperation(_message.Message):
+    """An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "_" and "-".
+
+    To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
+    headers. To cancel it, the data are {"cancel":true}. A server that knows no schedules responds with INVALID_OPERATION, and without the
+    key "schedules" in error_metadata.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -613,7 +620,7 @@ class NewOperation(_message.Message):
     """At least 1 byte."""
     subject: _builtins.str
     """What the operation is about, such as orders/42: up to 256 bytes without control characters. Empty: none. Subjects that begin with
-    "$" are reserved.
+    "$" are reserved, except those of schedules.
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -720,6 +727,8 @@ class SubmissionOutcome(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     NOT_COMPARED_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
+    DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    CANCELLED_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     """Index of the first operation; 0 unless the submission is known to be committed."""
     time_micros: _builtins.int
@@ -731,6 +740,10 @@ class SubmissionOutcome(_message.Message):
     not_compared: _builtins.bool
     """As in SubmitClientRequestResponse."""
     term: _builtins.int
+    due_time_micros: _builtins.int
+    """If the submission's only operation sets a schedule: its due time, as Unix time in microseconds."""
+    cancelled: _builtins.bool
+    """If the submission's only operation cancels a schedule: whether that was pending."""
     @_builtins.property
     def error_metadata(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
@@ -748,10 +761,12 @@ class SubmissionOutcome(_message.Message):
         results: _abc.Iterable[Global___ExecutionResult] | None = ...,
         not_compared: _builtins.bool = ...,
         term: _builtins.int = ...,
+        due_time_micros: _builtins.int = ...,
+        cancelled: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_message", b"error_message", "error_metadata", b"error_metadata", "error_reason", b"error_reason", "first_index", b"first_index", "not_compared", b"not_compared", "results", b"results", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancelled", b"cancelled", "due_time_micros", b"due_time_micros", "error_message", b"error_message", "error_metadata", b"error_metadata", "error_reason", b"error_reason", "first_index", b"first_index", "not_compared", b"not_compared", "results", b"results", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -384,6 +384,7 @@ class AppendEntriesResponse(_message.Message):
     WATCHED_FIELD_NUMBER: _builtins.int
     RESERVED_BYTES_FIELD_NUMBER: _builtins.int
     HAS_EXECUTOR_FIELD_NUMBER: _builtins.int
+    AFFORDABLE_POOL_SIZE_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     round: _builtins.int
     """The last round that the follower has received."""
@@ -424,6 +425,8 @@ class AppendEntriesResponse(_message.Message):
     """
     has_executor: _builtins.bool
     """The sender's replicator has last reported another executor than none, so the leader refuses erasures."""
+    affordable_pool_size: _builtins.int
+    """The follower's memory limits and volumes suffice for a pool of this many open queues. Absent from old versions."""
     @_builtins.property
     def header(self) -> _member_pb2.Header: ...
     @_builtins.property
@@ -457,13 +460,19 @@ class AppendEntriesResponse(_message.Message):
         watched: _builtins.bool = ...,
         reserved_bytes: _builtins.int = ...,
         has_executor: _builtins.bool = ...,
+        affordable_pool_size: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind", "conflict", b"conflict", "header", b"header", "wants_snapshot_behind", b"wants_snapshot_behind"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "_wants_snapshot_behind", b"_wants_snapshot_behind", "affordable_pool_size", b"affordable_pool_size", "conflict", b"conflict", "header", b"header", "wants_snapshot_behind", b"wants_snapshot_behind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind", "conflict", b"conflict", "disk_full", b"disk_full", "executes_all", b"executes_all", "execution_fails", b"execution_fails", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "has_executor", b"has_executor", "header", b"header", "history_after_log_index", b"history_after_log_index", "log_full", b"log_full", "match_log_index", b"match_log_index", "read_requests", b"read_requests", "received_log_index", b"received_log_index", "replicator_feature_level", b"replicator_feature_level", "reserved_bytes", b"reserved_bytes", "retain_all", b"retain_all", "round", b"round", "term", b"term", "wants_snapshot_behind", b"wants_snapshot_behind", "watched", b"watched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "_wants_snapshot_behind", b"_wants_snapshot_behind", "affordable_pool_size", b"affordable_pool_size", "conflict", b"conflict", "disk_full", b"disk_full", "executes_all", b"executes_all", "execution_fails", b"execution_fails", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "has_executor", b"has_executor", "header", b"header", "history_after_log_index", b"history_after_log_index", "log_full", b"log_full", "match_log_index", b"match_log_index", "read_requests", b"read_requests", "received_log_index", b"received_log_index", "replicator_feature_level", b"replicator_feature_level", "reserved_bytes", b"reserved_bytes", "retain_all", b"retain_all", "round", b"round", "term", b"term", "wants_snapshot_behind", b"wants_snapshot_behind", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__affordable_pool_size: _TypeAlias = _typing.Literal["affordable_pool_size"]  # noqa: Y015
+    _WhichOneofArgType__affordable_pool_size: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size"]  # noqa: Y015
     _WhichOneofReturnType__wants_snapshot_behind: _TypeAlias = _typing.Literal["wants_snapshot_behind"]  # noqa: Y015
     _WhichOneofArgType__wants_snapshot_behind: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__affordable_pool_size) -> _WhichOneofReturnType__affordable_pool_size | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__wants_snapshot_behind) -> _WhichOneofReturnType__wants_snapshot_behind | None: ...
 
 Global___AppendEntriesResponse: _TypeAlias = AppendEntriesResponse  # noqa: Y015

@@ -26,6 +26,27 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _ScheduleWalkObstacle:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ScheduleWalkObstacleEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ScheduleWalkObstacle.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    SCHEDULE_WALK_OBSTACLE_UNSPECIFIED: _ScheduleWalkObstacle.ValueType  # 0
+    SCHEDULE_WALK_OBSTACLE_NOT_INDEXED: _ScheduleWalkObstacle.ValueType  # 1
+    """The index of subjects lags, or has a gap."""
+    SCHEDULE_WALK_OBSTACLE_UNREADABLE: _ScheduleWalkObstacle.ValueType  # 2
+    """A read of the log has failed."""
+
+class ScheduleWalkObstacle(_ScheduleWalkObstacle, metaclass=_ScheduleWalkObstacleEnumTypeWrapper): ...
+
+SCHEDULE_WALK_OBSTACLE_UNSPECIFIED: ScheduleWalkObstacle.ValueType  # 0
+SCHEDULE_WALK_OBSTACLE_NOT_INDEXED: ScheduleWalkObstacle.ValueType  # 1
+"""The index of subjects lags, or has a gap."""
+SCHEDULE_WALK_OBSTACLE_UNREADABLE: ScheduleWalkObstacle.ValueType  # 2
+"""A read of the log has failed."""
+Global___ScheduleWalkObstacle: _TypeAlias = ScheduleWalkObstacle  # noqa: Y015
+
 class _QueryRefusal:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -155,6 +176,9 @@ class HistoryQuestion(_message.Message):
     COPY_FIELD_NUMBER: _builtins.int
     ERASURE_RANGE_FIELD_NUMBER: _builtins.int
     ERASURE_FIELD_NUMBER: _builtins.int
+    CUTOFFS_IN_CLUSTER_FIELD_NUMBER: _builtins.int
+    FIRED_BEFORE_ERASURE_FIELD_NUMBER: _builtins.int
+    SCHEDULE_OUTCOMES_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     to_index: _builtins.int
     subject: _builtins.str
@@ -167,6 +191,10 @@ class HistoryQuestion(_message.Message):
     """The last operation before this Unix time in microseconds, as through_index. The selection and from_index do not matter."""
     copy: _builtins.bool
     """All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter."""
+    cutoffs_in_cluster: _builtins.int
+    """The replicator's cutoffs, as HistoryPart.cutoffs, if it belongs to the cluster with this ID. Selection and indexes do not matter."""
+    fired_before_erasure: _builtins.bool
+    """The operations from from_index on that schedules have fired which the $erase at to_index selects, as HistoryPart.indexes."""
     @_builtins.property
     def filter(self) -> _consumers_pb2.ConsumerFilter: ...
     @_builtins.property
@@ -176,6 +204,10 @@ class HistoryQuestion(_message.Message):
     @_builtins.property
     def erasure(self) -> _erasures_pb2.GetErasureRequest:
         """The progress of this erasure, as HistoryPart.erasure, once to_index is committed. The selection does not matter."""
+
+    @_builtins.property
+    def schedule_outcomes(self) -> Global___ScheduleOperations:
+        """The outcomes of these operations, as HistoryPart.schedule_outcomes, once they are committed. Selection and range do not matter."""
 
     def __init__(
         self,
@@ -190,14 +222,17 @@ class HistoryQuestion(_message.Message):
         copy: _builtins.bool = ...,
         erasure_range: _erasures_pb2.EraseRequest | None = ...,
         erasure: _erasures_pb2.GetErasureRequest | None = ...,
+        cutoffs_in_cluster: _builtins.int = ...,
+        fired_before_erasure: _builtins.bool = ...,
+        schedule_outcomes: Global___ScheduleOperations | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_selection: _TypeAlias = _typing.Literal["filter", "subject"]  # noqa: Y015
     _WhichOneofArgType_selection: _TypeAlias = _typing.Literal["selection", b"selection"]  # noqa: Y015
-    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy", "erasure_range", "erasure"]  # noqa: Y015
+    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy", "erasure_range", "erasure", "cutoffs_in_cluster", "fired_before_erasure", "schedule_outcomes"]  # noqa: Y015
     _WhichOneofArgType_wanted: _TypeAlias = _typing.Literal["wanted", b"wanted"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_selection) -> _WhichOneofReturnType_selection | None: ...
@@ -242,9 +277,14 @@ class HistoryPart(_message.Message):
     COPIED_FIELD_NUMBER: _builtins.int
     RANGE_FIELD_NUMBER: _builtins.int
     ERASURE_FIELD_NUMBER: _builtins.int
+    CUTOFFS_FIELD_NUMBER: _builtins.int
+    INDEXES_FIELD_NUMBER: _builtins.int
+    SCHEDULE_OUTCOMES_FIELD_NUMBER: _builtins.int
     through_index: _builtins.int
     """The answer covers the range up to here."""
     count: _builtins.int
+    cutoffs: _builtins.bytes
+    """A JSON object with the last expired index of each prefix. Empty if there is none."""
     @_builtins.property
     def operations(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Each is a LoggedOperation, which nodes need not decode."""
@@ -259,6 +299,12 @@ class HistoryPart(_message.Message):
     def erasure(self) -> _erasures_pb2.MemberErasure:
         """With this field, through_index is the index of the $erase operation, or 0 if there is none."""
 
+    @_builtins.property
+    def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With range, the settings of schedules that the erasure has to select too. Otherwise fired operations."""
+
+    @_builtins.property
+    def schedule_outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduleOperationOutcome]: ...
     def __init__(
         self,
         *,
@@ -268,14 +314,65 @@ class HistoryPart(_message.Message):
         copied: Global___CopiedOperations | None = ...,
         range: _erasures_pb2.EraseResponse | None = ...,
         erasure: _erasures_pb2.MemberErasure | None = ...,
+        cutoffs: _builtins.bytes = ...,
+        indexes: _abc.Iterable[_builtins.int] | None = ...,
+        schedule_outcomes: _abc.Iterable[Global___ScheduleOperationOutcome] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "erasure", b"erasure", "range", b"range"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "count", b"count", "erasure", b"erasure", "operations", b"operations", "range", b"range", "through_index", b"through_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "count", b"count", "cutoffs", b"cutoffs", "erasure", b"erasure", "indexes", b"indexes", "operations", b"operations", "range", b"range", "schedule_outcomes", b"schedule_outcomes", "through_index", b"through_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HistoryPart: _TypeAlias = HistoryPart  # noqa: Y015
+
+@_typing.final
+class ScheduleOperations(_message.Message):
+    """Operations that have set or cancelled schedules."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INDEXES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """At most 64."""
+
+    def __init__(
+        self,
+        *,
+        indexes: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["indexes", b"indexes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleOperations: _TypeAlias = ScheduleOperations  # noqa: Y015
+
+@_typing.final
+class ScheduleOperationOutcome(_message.Message):
+    """As the fields of the same names in SubmissionOutcome."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    CANCELLED_FIELD_NUMBER: _builtins.int
+    due_time_micros: _builtins.int
+    cancelled: _builtins.bool
+    def __init__(
+        self,
+        *,
+        due_time_micros: _builtins.int = ...,
+        cancelled: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancelled", b"cancelled", "due_time_micros", b"due_time_micros"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleOperationOutcome: _TypeAlias = ScheduleOperationOutcome  # noqa: Y015
 
 @_typing.final
 class CopiedOperations(_message.Message):
@@ -429,10 +526,13 @@ class ConsumerCall(_message.Message):
     PAUSE_FIELD_NUMBER: _builtins.int
     RESUME_FIELD_NUMBER: _builtins.int
     REDELIVER_FIELD_NUMBER: _builtins.int
+    AFFORDABLE_POOL_SIZE_FIELD_NUMBER: _builtins.int
     member_id: _builtins.int
     """Only the replicator that is paired with this member answers."""
     commit_index: _builtins.int
     """The leader's commit index when the call arrived. The answer takes the operations up to it into account."""
+    affordable_pool_size: _builtins.int
+    """The memory limits and volumes of all members suffice for a pool of this many open queues. Absent from old versions."""
     @_builtins.property
     def caller(self) -> Global___ConsumerCaller: ...
     @_builtins.property
@@ -480,13 +580,19 @@ class ConsumerCall(_message.Message):
         pause: _consumers_pb2.PauseConsumerRequest | None = ...,
         resume: _consumers_pb2.ResumeConsumerRequest | None = ...,
         redeliver: _consumers_pb2.RedeliverRequest | None = ...,
+        affordable_pool_size: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "acknowledge", b"acknowledge", "affordable_pool_size", b"affordable_pool_size", "caller", b"caller", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "commit_index", b"commit_index", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "member_id", b"member_id", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "acknowledge", b"acknowledge", "affordable_pool_size", b"affordable_pool_size", "caller", b"caller", "commit_index", b"commit_index", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "member_id", b"member_id", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__affordable_pool_size: _TypeAlias = _typing.Literal["affordable_pool_size"]  # noqa: Y015
+    _WhichOneofArgType__affordable_pool_size: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size"]  # noqa: Y015
     _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["declare", "get", "list", "delete", "pull", "acknowledge", "queues", "retry", "drop", "reset", "pause", "resume", "redeliver"]  # noqa: Y015
     _WhichOneofArgType_request: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__affordable_pool_size) -> _WhichOneofReturnType__affordable_pool_size | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_request) -> _WhichOneofReturnType_request | None: ...
 
 Global___ConsumerCall: _TypeAlias = ConsumerCall  # noqa: Y015
@@ -771,8 +877,11 @@ class ReplicateLogRequest(_message.Message):
     SEAL_HISTORY_FIELD_NUMBER: _builtins.int
     COPIED_FIELD_NUMBER: _builtins.int
     REJECT_OLD_ARCHIVERS_FIELD_NUMBER: _builtins.int
+    CUTOFFS_FIELD_NUMBER: _builtins.int
     reject_old_archivers: _builtins.bool
     """A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation."""
+    cutoffs: _builtins.bytes
+    """Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation."""
     @_builtins.property
     def hello(self) -> Global___NodeHello: ...
     @_builtins.property
@@ -825,12 +934,13 @@ class ReplicateLogRequest(_message.Message):
         seal_history: Global___SealHistory | None = ...,
         copied: Global___CopiedOperations | None = ...,
         reject_old_archivers: _builtins.bool = ...,
+        cutoffs: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "reject_old_archivers"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "reject_old_archivers", "cutoffs"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -1388,6 +1498,7 @@ class ConsumersControl(_message.Message):
     LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
     REVIEW_EXPIRY_FIELD_NUMBER: _builtins.int
     OPEN_GATE_LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    SCHEDULES_SETTLED_FIELD_NUMBER: _builtins.int
     load: _builtins.bytes
     """A part of the committed table for the next epoch, as changes of an empty table, in the encoding of the log."""
     begin: _builtins.int
@@ -1409,6 +1520,10 @@ class ConsumersControl(_message.Message):
     def review_expiry(self) -> Global___ExpiryReviewRequest:
         """Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet."""
 
+    @_builtins.property
+    def schedules_settled(self) -> Global___ScheduleBatchResponse:
+        """The response to a ScheduleBatch of the current epoch."""
+
     def __init__(
         self,
         *,
@@ -1421,12 +1536,13 @@ class ConsumersControl(_message.Message):
         log_time_micros: _builtins.int = ...,
         review_expiry: Global___ExpiryReviewRequest | None = ...,
         open_gate_log_time_micros: _builtins.int = ...,
+        schedules_settled: Global___ScheduleBatchResponse | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros", "review_expiry", "open_gate_log_time_micros"]  # noqa: Y015
+    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros", "review_expiry", "open_gate_log_time_micros", "schedules_settled"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
@@ -1478,14 +1594,21 @@ class ExpiryReviewRequest(_message.Message):
     WAIT_MICROS_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     BLOCKED_FIELD_NUMBER: _builtins.int
+    LATER_RECORD_FIELD_NUMBER: _builtins.int
+    MEMBER_CUTOFFS_FIELD_NUMBER: _builtins.int
     grace_micros: _builtins.int
     time_micros: _builtins.int
     """The time of the log, as Unix time in microseconds."""
     wait_micros: _builtins.int
     """No cutoff moves for this long, because the node has started recently or the time of the log has jumped."""
     commit_index: _builtins.int
+    """The review ends here. While the replicator's disk is full, this may be below the node's commit index."""
     blocked: _builtins.bool
     """The node would append no $expire operation now."""
+    later_record: _builtins.bytes
+    """The data of the last committed $expire operation, if that is after commit_index. Each rule has the time of its announcement."""
+    member_cutoffs: _builtins.bytes
+    """The cutoffs that members have reported, encoded like HistoryPart.cutoffs."""
     @_builtins.property
     def rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """As values of --expire."""
@@ -1499,10 +1622,12 @@ class ExpiryReviewRequest(_message.Message):
         wait_micros: _builtins.int = ...,
         commit_index: _builtins.int = ...,
         blocked: _builtins.bool = ...,
+        later_record: _builtins.bytes = ...,
+        member_cutoffs: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "commit_index", b"commit_index", "grace_micros", b"grace_micros", "rules", b"rules", "time_micros", b"time_micros", "wait_micros", b"wait_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "commit_index", b"commit_index", "grace_micros", b"grace_micros", "later_record", b"later_record", "member_cutoffs", b"member_cutoffs", "rules", b"rules", "time_micros", b"time_micros", "wait_micros", b"wait_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1531,6 +1656,140 @@ class ExpiryReviewResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExpiryReviewResponse: _TypeAlias = ExpiryReviewResponse  # noqa: Y015
+
+@_typing.final
+class ScheduleBatch(_message.Message):
+    """The next due schedules. The replicator sends one batch at a time. An empty batch only asks for the time of the log."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EPOCH_FIELD_NUMBER: _builtins.int
+    READ_THROUGH_FIELD_NUMBER: _builtins.int
+    FIRINGS_FIELD_NUMBER: _builtins.int
+    CURSOR_FIELD_NUMBER: _builtins.int
+    REACHED_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    epoch: _builtins.int
+    """The node ignores the batches of earlier epochs."""
+    read_through: _builtins.int
+    """Up to this committed operation, each schedule is the latest operation of its subject, and is not erased."""
+    reached_time_micros: _builtins.int
+    """No schedule before this time was pending at the last search. Absent before the first search of the epoch."""
+    obstacle: Global___ScheduleWalkObstacle.ValueType
+    """Why the last search has failed, if it has."""
+    @_builtins.property
+    def firings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduleBatchFiring]:
+        """At most 2,048, in the order in which they fire."""
+
+    @_builtins.property
+    def cursor(self) -> Global___ScheduleBatchCursor:
+        """Instead of firings: a cursor that needs an operation of its own."""
+
+    def __init__(
+        self,
+        *,
+        epoch: _builtins.int = ...,
+        read_through: _builtins.int = ...,
+        firings: _abc.Iterable[Global___ScheduleBatchFiring] | None = ...,
+        cursor: Global___ScheduleBatchCursor | None = ...,
+        reached_time_micros: _builtins.int | None = ...,
+        obstacle: Global___ScheduleWalkObstacle.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros", "cursor", b"cursor", "reached_time_micros", b"reached_time_micros"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros", "cursor", b"cursor", "epoch", b"epoch", "firings", b"firings", "obstacle", b"obstacle", "reached_time_micros", b"reached_time_micros", "read_through", b"read_through"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__reached_time_micros: _TypeAlias = _typing.Literal["reached_time_micros"]  # noqa: Y015
+    _WhichOneofArgType__reached_time_micros: _TypeAlias = _typing.Literal["_reached_time_micros", b"_reached_time_micros"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reached_time_micros) -> _WhichOneofReturnType__reached_time_micros | None: ...
+
+Global___ScheduleBatch: _TypeAlias = ScheduleBatch  # noqa: Y015
+
+@_typing.final
+class ScheduleBatchFiring(_message.Message):
+    """The submission that fires one schedule."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    SUBMITTER_FIELD_NUMBER: _builtins.int
+    OPERATIONS_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    due_time_micros: _builtins.int
+    submitter: _builtins.bytes
+    operations: _builtins.bytes
+    """The marker and the operation in the encoding of the log, and their number."""
+    count: _builtins.int
+    def __init__(
+        self,
+        *,
+        due_time_micros: _builtins.int = ...,
+        submitter: _builtins.bytes = ...,
+        operations: _builtins.bytes = ...,
+        count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "due_time_micros", b"due_time_micros", "operations", b"operations", "submitter", b"submitter"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleBatchFiring: _TypeAlias = ScheduleBatchFiring  # noqa: Y015
+
+@_typing.final
+class ScheduleBatchCursor(_message.Message):
+    """The key at which the search for due schedules continues."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_FIELD_NUMBER: _builtins.int
+    TIME_MICROS_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    cluster: _builtins.int
+    time_micros: _builtins.int
+    index: _builtins.int
+    def __init__(
+        self,
+        *,
+        cluster: _builtins.int = ...,
+        time_micros: _builtins.int = ...,
+        index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "index", b"index", "time_micros", b"time_micros"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleBatchCursor: _TypeAlias = ScheduleBatchCursor  # noqa: Y015
+
+@_typing.final
+class ScheduleBatchResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SETTLED_FIELD_NUMBER: _builtins.int
+    TIME_MICROS_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    settled: _builtins.int
+    """The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded."""
+    time_micros: _builtins.int
+    """The time of the log, as Unix time in microseconds."""
+    last_index: _builtins.int
+    """The last operation in the node's log at that time, which may be uncommitted."""
+    def __init__(
+        self,
+        *,
+        settled: _builtins.int = ...,
+        time_micros: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_index", b"last_index", "settled", b"settled", "time_micros", b"time_micros"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleBatchResponse: _TypeAlias = ScheduleBatchResponse  # noqa: Y015
 
 @_typing.final
 class OutputsWanted(_message.Message):
@@ -1603,6 +1862,7 @@ class ReplicateLogResponse(_message.Message):
     OUTPUTS_FIELD_NUMBER: _builtins.int
     EXPIRY_FIELD_NUMBER: _builtins.int
     ARCHIVER_CALL_FIELD_NUMBER: _builtins.int
+    SCHEDULES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def position(self) -> Global___Position: ...
     @_builtins.property
@@ -1631,6 +1891,10 @@ class ReplicateLogResponse(_message.Message):
     def archiver_call(self) -> Global___ArchiverCall:
         """Only if the request headers of the stream contain raftlog-archiver-calls."""
 
+    @_builtins.property
+    def schedules(self) -> Global___ScheduleBatch:
+        """Only during an epoch of consumers, and once the log has a schedule."""
+
     def __init__(
         self,
         *,
@@ -1647,12 +1911,13 @@ class ReplicateLogResponse(_message.Message):
         outputs: Global___EmittedOutputs | None = ...,
         expiry: Global___ExpiryReviewResponse | None = ...,
         archiver_call: Global___ArchiverCall | None = ...,
+        schedules: Global___ScheduleBatch | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs", "expiry", "archiver_call"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs", "expiry", "archiver_call", "schedules"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 

@@ -316,7 +316,9 @@ class NodeStatus(_message.Message):
     LOG_TIME_OFFSET_MICROS_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
     FEATURE_GATE_FIELD_NUMBER: _builtins.int
+    REJECTED_ARCHIVER_FIELD_NUMBER: _builtins.int
     EXPIRY_FIELD_NUMBER: _builtins.int
+    SCHEDULES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 while unformed."""
     member_id: _builtins.int
@@ -395,6 +397,10 @@ class NodeStatus(_message.Message):
     """On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
     log has not followed a jump of those clocks. Absent from old versions.
     """
+    rejected_archiver: _builtins.str
+    """Names, for people, an archiver that is too old for the features that the cluster has used. Empty once a newer archiver has called, or 48
+    hours after the last call. Only the leader knows of all archivers.
+    """
     @_builtins.property
     def leader(self) -> Global___Leader:
         """Absent if no leader is known."""
@@ -442,6 +448,10 @@ class NodeStatus(_message.Message):
     @_builtins.property
     def expiry(self) -> Global___ExpiryStatus:
         """Absent if the node has no --expire and knows of no cutoff, and from old versions."""
+
+    @_builtins.property
+    def schedules(self) -> Global___ScheduleStatus:
+        """Only from a leader whose replicator has found a schedule in the log."""
 
     def __init__(
         self,
@@ -501,11 +511,13 @@ class NodeStatus(_message.Message):
         log_time_offset_micros: _builtins.int | None = ...,
         history: Global___HistoryStatus | None = ...,
         feature_gate: Global___FeatureGateStatus | None = ...,
+        rejected_archiver: _builtins.str = ...,
         expiry: Global___ExpiryStatus | None = ...,
+        schedules: Global___ScheduleStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "schedules", b"schedules", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "rejected_archiver", b"rejected_archiver", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "schedules", b"schedules", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__commit_hash: _TypeAlias = _typing.Literal["commit_hash"]  # noqa: Y015
     _WhichOneofArgType__commit_hash: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash"]  # noqa: Y015
@@ -517,6 +529,32 @@ class NodeStatus(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__log_time_offset_micros) -> _WhichOneofReturnType__log_time_offset_micros | None: ...
 
 Global___NodeStatus: _TypeAlias = NodeStatus  # noqa: Y015
+
+@_typing.final
+class ScheduleStatus(_message.Message):
+    """The leader's progress in firing schedules."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LATE_SECONDS_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    late_seconds: _builtins.int
+    """No pending schedule is later than this, rounded down. It also grows while the leader cannot search for due schedules."""
+    obstacle: _builtins.str
+    """Why no schedule fires now: one line, for people, which says what to do. Empty if they fire, also during a backlog."""
+    def __init__(
+        self,
+        *,
+        late_seconds: _builtins.int = ...,
+        obstacle: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["late_seconds", b"late_seconds", "obstacle", b"obstacle"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleStatus: _TypeAlias = ScheduleStatus  # noqa: Y015
 
 @_typing.final
 class ExpiryStatus(_message.Message):
