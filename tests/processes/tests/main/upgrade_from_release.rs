@@ -12,8 +12,9 @@ use processes::load::{WorkloadOutcomes, WriteWorkload};
 use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::process::{self, TestProcess};
 use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
-use processes::wait::eventually;
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use processes::{api, binaries, history};
+use raftlog_client::{Append, AppendError, NewOperation, Options};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::cluster_client::ClusterClient;
@@ -259,6 +260,25 @@ async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
     }
 }
 
+/// Each submission also has an operation for `steps`, which must be absent after the rollback.
+async fn schedules_are_rejected(cluster: &TestCluster) {
+    let client = cluster.client(Options {
+        timeout: WAIT_TIMEOUT,
+        ..Options::default()
+    });
+    let step = || NewOperation::new("put step early").subject("steps");
+    for submission in [
+        Append::new([step()]).set_schedule("next", Duration::ZERO, step()),
+        Append::new([step()]).cancel_schedule("steps", "next"),
+    ] {
+        let error = client.append(submission).await.unwrap_err();
+        assert!(
+            matches!(&error, AppendError::FeatureUnavailable(why) if why.contains("feature level 6")),
+            "{error:?}"
+        );
+    }
+}
+
 /// The cluster stays at its feature level, so each version has to read everything that the other writes, snapshots included.
 async fn upgrade_and_roll_back(cluster: &mut TestCluster, release: &ReleasedBinaries) {
     let names = ["raft-node", "raft-replicator"];
@@ -266,7 +286,8 @@ async fn upgrade_and_roll_back(cluster: &mut TestCluster, release: &ReleasedBina
     let load = start_load(cluster).await;
 
     let mut steps = String::new();
-    for version in [names.map(binaries::path), [&*old[0], &*old[1]]] {
+    let new = names.map(binaries::path);
+    for version in [new, [&*old[0], &*old[1]]] {
         for member in cluster.numbers() {
             cluster.make_leader(member).await;
             let step = format!("put step {}", steps.lines().count());
@@ -278,6 +299,9 @@ async fn upgrade_and_roll_back(cluster: &mut TestCluster, release: &ReleasedBina
                 .await
                 .unwrap();
             install(cluster, &load, member, version).await;
+        }
+        if version == new {
+            Box::pin(schedules_are_rejected(cluster)).await;
         }
     }
 
