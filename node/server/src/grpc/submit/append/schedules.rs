@@ -42,10 +42,16 @@ enum SubmissionScheduleKind {
     Other,
 }
 
+/// The response of a cluster that is no event store.
+struct ScheduleUseRejection {
+    status: Status,
+    /// The log has used the gate, so it may have schedules from its time as an event store. They still fire unless they are cancelled.
+    allows_cancelling: bool,
+}
+
 /// Follows the submissions of one request from their checks to their outcomes.
 pub(super) struct ScheduleSubmissionTracker {
-    /// The response to settings, unless the cluster is an event store.
-    setting_rejection: Option<Status>,
+    rejection: Option<ScheduleUseRejection>,
     /// In the order of the submissions.
     kinds: Vec<SubmissionScheduleKind>,
 }
@@ -54,7 +60,7 @@ impl ScheduleSubmissionTracker {
     /// It is boxed, so that the futures of requests without schedules stay small.
     pub(super) async fn begin(core: &NodeCoreHandle) -> Box<Self> {
         Box::new(Self {
-            setting_rejection: setting_rejection(core).await,
+            rejection: check_event_store(core).await,
             kinds: Vec::new(),
         })
     }
@@ -77,8 +83,10 @@ impl ScheduleSubmissionTracker {
             None => SubmissionScheduleKind::SingleCancellation,
         });
         let proposal = checked?;
-        match &self.setting_rejection {
-            Some(rejection) if proposal.schedule_use == ScheduleUse::Sets => Err(rejection.clone()),
+        match &self.rejection {
+            Some(rejection) if proposal.schedule_use == ScheduleUse::Sets || !rejection.allows_cancelling => {
+                Err(rejection.status.clone())
+            }
             _ => Ok(proposal),
         }
     }
@@ -164,14 +172,21 @@ fn complete_from_replicator(
     );
 }
 
-/// The rejection of settings in a cluster that is no event store. In an event store, the core checks the gate.
-async fn setting_rejection(core: &NodeCoreHandle) -> Option<Status> {
+/// Returns `None` in an event store, where the core checks the gate.
+async fn check_event_store(core: &NodeCoreHandle) -> Option<ScheduleUseRejection> {
     core.published().event_store_obstacle?;
     let mut published = core.watch();
     let reported = async { published.wait_for(|status| !expects_report(status)).await.is_ok() };
     // The status decides, however the wait ends.
     let _ = timeout(REPORT_WAIT_MAX, reported).await;
     let status = core.status().await;
+    Some(ScheduleUseRejection {
+        status: obstacle_error(&status)?,
+        allows_cancelling: status.rejects_old_archivers,
+    })
+}
+
+fn obstacle_error(status: &NodeCoreStatus) -> Option<Status> {
     let obstacle = status.event_store_obstacle?;
     if let Some(blocker) = &status.feature_gate_blocker
         && status.feature_level_blocker.is_some()
@@ -235,7 +250,7 @@ mod tests {
 
     /// Checks submissions, and commits the valid ones at that time. Returns their outcomes, and the indexes that need the replicator.
     fn submit_all(
-        setting_rejection: Option<Status>,
+        rejection: Option<ScheduleUseRejection>,
         time_micros: u64,
     ) -> (Vec<v1::SubmissionOutcome>, Vec<u64>) {
         let schedule = ScheduleSubject::new("a", "b").unwrap();
@@ -248,7 +263,7 @@ mod tests {
             vec![v1::NewOperation::default()],
         ];
         let mut tracker = ScheduleSubmissionTracker {
-            setting_rejection,
+            rejection,
             kinds: Vec::new(),
         };
         let mut validator = SubmissionValidator::default();
@@ -290,14 +305,23 @@ mod tests {
     }
 
     #[test]
-    fn only_settings_need_an_event_store() {
-        let rejection = error::status(Code::FailedPrecondition, reason::NOT_APPLICABLE, "no event store");
-        let (outcomes, _) = submit_all(Some(rejection), 100);
-        let reasons: Vec<&str> = outcomes
-            .iter()
-            .take(3)
-            .map(|outcome| outcome.error_reason.as_str())
-            .collect();
-        assert_eq!(reasons, [reason::NOT_APPLICABLE, "", reason::NOT_APPLICABLE]);
+    fn cancelling_needs_an_event_store_unless_the_log_may_have_schedules() {
+        for (allows_cancelling, expected) in [(true, ""), (false, reason::NOT_APPLICABLE)] {
+            let status = error::status(Code::FailedPrecondition, reason::NOT_APPLICABLE, "no event store");
+            let rejection = ScheduleUseRejection {
+                status,
+                allows_cancelling,
+            };
+            let (outcomes, _) = submit_all(Some(rejection), 100);
+            let reasons: Vec<&str> = outcomes
+                .iter()
+                .take(3)
+                .map(|outcome| outcome.error_reason.as_str())
+                .collect();
+            assert_eq!(
+                reasons,
+                [reason::NOT_APPLICABLE, expected, reason::NOT_APPLICABLE]
+            );
+        }
     }
 }

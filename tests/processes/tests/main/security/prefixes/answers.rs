@@ -530,6 +530,9 @@ impl TenantIsolationTestClient {
         } else if route == "PUT /v1/schedules" {
             // This cluster is no event store.
             &[403, 409]
+        } else if route == "DELETE /v1/schedules" {
+            // It takes cancellations only once its log has used the feature gate.
+            &[200, 403, 409, 412]
         } else if route.ends_with("/redeliver") {
             // The subject may be outside the filter, or the index beyond the position.
             &[200, 400, 403, 404]
