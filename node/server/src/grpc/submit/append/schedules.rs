@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 
 use super::checks::SubmissionValidator;
 use super::fail;
+use crate::grpc::limits::{MemoryReservation, RequestMemoryLimits};
 use crate::grpc::operations::OperationsService;
 use crate::grpc::rejection::{self, SCHEDULE_FEATURE};
 use crate::handle::NodeCoreHandle;
@@ -98,10 +99,14 @@ impl ScheduleSubmissionTracker {
         service: &OperationsService,
         deadline: Option<Instant>,
     ) {
+        let submissions = outcomes.len();
         let mut incomplete = self.complete_from_request(outcomes);
         if incomplete.is_empty() {
             return;
         }
+        let Some(_reservation) = reserve_or_fail(&service.limits, submissions, &mut incomplete) else {
+            return;
+        };
         let limit = Instant::now() + OUTCOMES_WAIT_MAX;
         let deadline = deadline.map_or(limit, |deadline| deadline.min(limit));
         // The replicator then learns of the commit without delay.
@@ -149,6 +154,21 @@ impl ScheduleSubmissionTracker {
         }
         incomplete
     }
+}
+
+/// The commit has ended the request's reservation. A new one counts it among the requests in progress while it waits for the replicator.
+fn reserve_or_fail(
+    limits: &RequestMemoryLimits,
+    submissions: usize,
+    incomplete: &mut [&mut v1::SubmissionOutcome],
+) -> Option<MemoryReservation> {
+    let reservation = limits.try_reserve(submissions, 0);
+    if reservation.is_none() {
+        for outcome in incomplete {
+            complete_from_replicator(outcome, None);
+        }
+    }
+    reservation
 }
 
 /// Without the replicator's response, the client has to repeat the submission, because `cancelled` must not be a guess.
@@ -247,6 +267,8 @@ mod tests {
     use raftlog_replicate_log::schedule::ScheduleSubject;
 
     use super::*;
+    use crate::grpc::limits::{BYTES_MAX, OVERHEAD_BYTES};
+    use crate::telemetry::metrics::NodeMetrics;
 
     /// Checks submissions, and commits the valid ones at that time. Returns their outcomes, and the indexes that need the replicator.
     fn submit_all(
@@ -302,6 +324,18 @@ mod tests {
             reason::retry(&outcomes[1].error_reason),
             reason::Retry::SameSession
         );
+    }
+
+    #[test]
+    fn waits_for_the_replicator_count_as_requests_in_progress() {
+        let metrics = NodeMetrics::default();
+        let limits = RequestMemoryLimits::new(&metrics);
+        let mut outcome = v1::SubmissionOutcome::default();
+        let _waiting = reserve_or_fail(&limits, BYTES_MAX / OVERHEAD_BYTES, &mut [&mut outcome]);
+        assert_eq!(metrics.requests_in_flight_bytes.get(), BYTES_MAX as u64);
+        assert_eq!(outcome.error_reason, "");
+        assert!(reserve_or_fail(&limits, 1, &mut [&mut outcome]).is_none());
+        assert_eq!(outcome.error_reason, reason::TIMED_OUT);
     }
 
     #[test]
