@@ -153,4 +153,9 @@ async fn each_order_ends_either_paid_or_cancelled_through_kills_of_the_leader() 
     for order in orders.iter().chain([&punctual, &unpaid]) {
         order.check(&events[&order.subject]);
     }
+    let paid = orders.iter().filter(|order| order.is_paid).count();
+    println!(
+        "{paid} racing orders were paid, and {} were cancelled",
+        orders.len() - paid
+    );
 }

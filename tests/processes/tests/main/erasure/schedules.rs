@@ -98,8 +98,11 @@ async fn restore_fires_what_was_pending_and_expiry_takes_only_finished_schedules
     let client = TestHttpClient::at(cluster.address(1));
     set(&client, "first", "due", "1ms", "x").await;
     let first = wait_until_fired(&cluster, "first").await;
-    let target = set(&client, "second", "due", "1ms", "x").await;
+    let setting = set(&client, "second", "due", "1ms", "x").await;
     wait_until_fired(&cluster, "second").await;
+    let log = history(&cluster, 1).await;
+    let set_micros = log.iter().find(|it| it.index == setting).unwrap().time_micros;
+    let target = humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(set_micros));
     let archive = ErasureArchiveFixture::beside(&cluster);
     archive.run(&cluster, &["--once"]).await;
     let report = archive
