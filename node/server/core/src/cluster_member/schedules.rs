@@ -11,6 +11,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::JoinedNodeCore;
 use crate::api::{NodeOutput, ScheduleFiringCounts, ToReplicator};
+use crate::notice::NodeDiagnosticNotice;
 
 /// A replicator that walks sends its batches more often than this, even if its searches time out.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -21,6 +22,8 @@ const NOT_INDEXED: &str =
 const UNREADABLE: &str =
     "the leader's replicator cannot read an operation: see its log, and transfer leadership";
 const BLOCKED: &str = "the leader cannot append now: check the members' disks, and that a majority keeps up";
+const NOT_RETAINED: &str = "the leader's replicator drops old operations, and a schedule whose setting is dropped never fires: give \
+                            --retain-all to all nodes and replicators, and set missing schedules again";
 
 #[derive(Debug, Default)]
 pub(super) struct ScheduleFiringMonitor {
@@ -36,6 +39,8 @@ struct ScheduleWalkReport {
     log_time: UnixMicros,
     reached_time: UnixMicros,
     obstacle: ScheduleWalkObstacle,
+    /// The replicator drops no operation.
+    retains_all: bool,
     /// Why the node could not append the schedules at `reached_time`.
     rejection: Option<ScheduleFiringOutcome>,
 }
@@ -63,12 +68,20 @@ impl JoinedNodeCore {
             .unwrap_or(time);
         let without_progress = earlier.filter(|report| report.reached_time == reached_time);
         let earlier_rejection = without_progress.and_then(|report| report.rejection);
+        let replicator = self.replicator.machine.replicator_status(&self.replicator.feed);
+        if !replicator.retain_all && earlier.is_none_or(|report| report.retains_all) {
+            outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
+                node: self.raft.config().node,
+                what: format!("may lose schedules, because {NOT_RETAINED}"),
+            }));
+        }
         self.replicator.schedules.last_batch = Some(ScheduleWalkReport {
             term: self.raft.term(),
             arrived: now,
             log_time: time,
             reached_time,
             obstacle: batch.obstacle,
+            retains_all: replicator.retain_all,
             rejection: rejection.or(earlier_rejection).filter(|_| settled == 0),
         });
         let log = self.raft.log();
@@ -118,6 +131,7 @@ impl JoinedNodeCore {
             (ScheduleWalkObstacle::Unreadable, _) => UNREADABLE,
             (_, Some(ScheduleFiringOutcome::Blocked)) => BLOCKED,
             (ScheduleWalkObstacle::NotIndexed, _) | (_, Some(ScheduleFiringOutcome::Outdated)) => NOT_INDEXED,
+            _ if !report.retains_all => NOT_RETAINED,
             _ => "",
         };
         Some(v1::ScheduleStatus {

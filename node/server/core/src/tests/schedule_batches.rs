@@ -11,8 +11,9 @@ use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_time::UnixMicros;
 
 use super::expiry::event_store;
-use super::pod::NodeReplicatorFixture;
-use crate::{FromReplicator, ToReplicator};
+use super::node::{config, empty_disk};
+use super::pod::{MockReplicator, NodeReplicatorFixture};
+use crate::{FromReplicator, NodeInput, ToReplicator};
 
 fn firing(name: &str, due_micros: u64) -> ScheduleFiring {
     let operation = |subject: &str| {
@@ -66,6 +67,26 @@ fn batch_passes_a_changed_schedule_and_ends_at_an_early_one() {
     assert_eq!(send_batch(&mut pod, 1, firings), Some((3, 4)));
     let counts = pod.status().firings;
     assert_eq!((counts.fired, counts.retried_batches), (2, 1));
+}
+
+#[test]
+fn replicator_that_may_drop_settings_causes_one_warning_and_an_obstacle() {
+    let mut dropping =
+        NodeReplicatorFixture::start(config(1), empty_disk(), MockReplicator::default()).unwrap();
+    dropping.node.handle(NodeInput::RaiseFeatureLevel);
+    for (mut pod, expected) in [(event_store(), 0), (dropping, 1)] {
+        for _ in 0..2 {
+            send_batch(&mut pod, 1, Vec::new()).unwrap();
+        }
+        let warnings = pod
+            .node
+            .notices
+            .iter()
+            .filter(|it| it.contains("may lose schedules"));
+        assert_eq!(warnings.count(), expected);
+        let obstacle = pod.status().schedules.unwrap().obstacle;
+        assert_eq!(obstacle.matches("--retain-all").count(), expected);
+    }
 }
 
 #[test]
