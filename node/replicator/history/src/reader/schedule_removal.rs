@@ -61,6 +61,21 @@ impl OperationReader {
         self.first_candidate(&filter, from, to).await <= to
     }
 
+    /// Like [`OperationReader::may_have_schedules`], but exact: it reads the log where the index cannot tell.
+    pub async fn has_schedules(
+        self: &Arc<Self>,
+        prefix: &str,
+        to: OperationIndex,
+    ) -> Result<bool, LogReadError> {
+        let prefix = format!("{SCHEDULE_PREFIX}{prefix}");
+        let from = self.cutoffs().of_subject(&prefix) + 1;
+        let Some(cursor) = self.read_prefixes(&[prefix], from..=to) else {
+            return Ok(false);
+        };
+        let first = next_page(&mut cursor.until(to, Some(1))).await?;
+        Ok(!first.is_empty())
+    }
+
     /// Fits the range of a new erasure to its schedules, after [`OperationReader::narrow`]. Returns the settings that it has to select by index.
     pub async fn include_schedules(
         self: &Arc<Self>,

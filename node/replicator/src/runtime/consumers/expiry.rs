@@ -79,7 +79,7 @@ impl ConsumerHistoryReader {
                 };
                 let range = self.own_part(range).await?;
                 let mut span = self.span(range, old_through).await?;
-                span.has_schedules = self.reader.may_have_schedules(&prefix, through).await;
+                span.has_schedules = Box::pin(self.reader.has_schedules(&prefix, through)).await?;
                 Ok(ExpiryQueryResult::Span(span))
             }
             ExpiryQuery::FinishedSchedules {

@@ -125,6 +125,24 @@ async fn check_that_second_keys_are_no_subjects(process: &SubjectIndexFixture) {
 }
 
 #[test]
+fn operations_that_the_index_lacks_are_not_taken_for_schedules() {
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    let directory = tempfile::tempdir().unwrap();
+    let log: Arc<Mutex<MockLogState>> = Arc::default();
+    run_process(directory.path(), &log, async |process| {
+        // The commit is not published, so the index stays behind.
+        for subject in ["jobs/1", "$schedule/orders/1#a"] {
+            append(&mut log.lock().unwrap().operations, subject, random);
+        }
+        let reader = process.reader();
+        let last = OperationIndex(2);
+        assert!(reader.may_have_schedules("jobs/", last).await);
+        assert!(!reader.has_schedules("jobs/", last).await.unwrap());
+        assert!(reader.has_schedules("orders/", last).await.unwrap());
+    });
+}
+
+#[test]
 fn pending_schedules_are_found_in_the_order_of_their_keys() {
     let random = &mut ChaCha8Rng::seed_from_u64(1);
     let operations = log_of_schedules(random);
