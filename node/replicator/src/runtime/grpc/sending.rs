@@ -144,9 +144,12 @@ impl ReadStreamTask {
             Box::pin(self.await_leader()).await?;
             self.options.awaits_leader = false;
         }
+        let mut reads_backlog = true;
         loop {
             if self.may_lack_cutoff() {
-                Box::pin(self.await_cutoffs()).await?;
+                // A watch makes no checks while it reads a backlog, so its time without contact counts from this pause.
+                let paused_at = reads_backlog.then(Instant::now);
+                Box::pin(self.await_cutoffs(paused_at)).await?;
             }
             self.last_erasure = *self.spawner.reader.log().last_erasure().borrow();
             self.expiry_generation = self.spawner.reader.expiry_generation();
@@ -155,6 +158,7 @@ impl ReadStreamTask {
                 archiver.check()?;
             }
             let step = step?;
+            reads_backlog = !matches!(step, ReadCursorOutcome::Idle);
             if let Some(watch) = &self.options.watch {
                 match &step {
                     ReadCursorOutcome::Found(batch) => watch.set_next(batch.span.first),
@@ -209,13 +213,13 @@ impl ReadStreamTask {
             && self.confirmed_at.elapsed() >= CONTACT_TIMEOUT
     }
 
-    async fn await_cutoffs(&mut self) -> Result<(), Status> {
+    async fn await_cutoffs(&mut self, paused_at: Option<Instant>) -> Result<(), Status> {
         let sender = Arc::clone(&self.spawner);
         self.confirmed_at = loop {
             tokio::select! {
                 biased;
                 confirmed_at = sender.contact.confirmed_recently() => break confirmed_at,
-                idle = self.idle(None) => idle?,
+                idle = self.idle(paused_at) => idle?,
             }
             self.send(None).await?;
         };
