@@ -38,6 +38,8 @@ use crate::{ConsumerContext, access, filter};
 const OWNED_MAX: usize = 32;
 /// Maximum number of calls that wait for a commit or for a status.
 const WAITING_MAX: usize = 1_024;
+/// Maximum number of uncommitted bulk retries of all consumers. No command is committed until all of them have ended.
+const BULK_RETRIES_MAX: usize = 4;
 
 /// The step that follows once a call has been checked and applied.
 enum ConsumerCallContinuation {
@@ -240,12 +242,7 @@ impl ConsumerLeaderEpochState {
                     v1::DeleteConsumerResponse {},
                 )))
             }
-            Request::Retry(request) => {
-                let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let mut handler = ConsumerQueueCommandHandler::of(consumer);
-                let queues = handler.retry(now, command?, request, context)?;
-                self.queues_retried(queues)
-            }
+            Request::Retry(request) => self.retry_queues(now, caller, request, context)?,
             Request::Drop(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 let response =
@@ -296,13 +293,32 @@ impl ConsumerLeaderEpochState {
         ConsumerCallContinuation::AwaitCommit(Box::new(response))
     }
 
-    /// Ends a retry. Without a number of queues, it is a bulk change, whose steps add their queues to the response.
-    fn queues_retried(&mut self, queues: Option<u32>) -> ConsumerCallContinuation {
+    /// Applies a retry, or begins it as a bulk change, whose steps add their queues to the response.
+    fn retry_queues(
+        &mut self,
+        now: MonotonicTime,
+        caller: &ConsumerCaller,
+        request: &v1::RetryQueuesRequest,
+        context: &ConsumerContext,
+    ) -> Result<ConsumerCallContinuation, ConsumerRejection> {
+        let command = self.next_command();
+        let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
+        let mut handler = ConsumerQueueCommandHandler::of(consumer);
+        if handler.is_bulk_retry(request, context) && self.bulk_retries.len() >= BULK_RETRIES_MAX {
+            return Err(ConsumerRejection::Busy(
+                "too many retries of all queues are in progress: try again later",
+            ));
+        }
+        let queues = handler.retry(now, command?, request, context)?;
         if queues != Some(0) {
             self.last_command += 1;
         }
+        if queues.is_none() {
+            self.bulk_retries.push(self.last_command);
+        }
         let queues = queues.unwrap_or(0);
-        ConsumerCallContinuation::AwaitCommit(Box::new(Response::Retry(v1::RetryQueuesResponse { queues })))
+        let response = Response::Retry(v1::RetryQueuesResponse { queues });
+        Ok(ConsumerCallContinuation::AwaitCommit(Box::new(response)))
     }
 
     /// Changes the settings of a consumer. That is a command only if they differ afterwards.

@@ -85,6 +85,8 @@ pub(crate) struct ConsumerLeaderEpochState {
     committed_command: u64,
     /// The number of the last command of each consumer, while that is uncommitted.
     uncommitted_commands: BTreeMap<String, u64>,
+    /// The numbers of the uncommitted commands that are bulk changes.
+    bulk_retries: Vec<u64>,
     /// Set while a checkpoint is uncommitted. Its commit makes the commands up to this number committed.
     in_flight: Option<u64>,
     /// The earliest time for the next checkpoint.
@@ -128,6 +130,7 @@ impl ConsumerLeaderEpochState {
             last_command: 0,
             committed_command: 0,
             uncommitted_commands: BTreeMap::new(),
+            bulk_retries: Vec::new(),
             in_flight: None,
             next_checkpoint: now,
             wants_checkpoint: false,
@@ -172,6 +175,8 @@ impl ConsumerLeaderEpochState {
         }
         self.uncommitted_commands
             .retain(|_, command| *command > self.committed_command);
+        self.bulk_retries
+            .retain(|command| *command > self.committed_command);
         for consumer in self.consumers.values_mut() {
             ConsumerCheckpointHandler::of(consumer).commands_committed(self.committed_command);
         }

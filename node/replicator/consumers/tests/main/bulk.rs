@@ -1,6 +1,6 @@
 //! Retries and erasures in the pool. A large table takes them in steps.
 
-use raftlog_consumers::{ConsumerLimits, Response};
+use raftlog_consumers::{ConsumerLimits, ConsumerRejection, Response};
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_replicate_log::erasure::ErasureSelection;
 
@@ -40,6 +40,22 @@ fn retry_of_all_takes_steps_and_responds_when_the_last_is_stored() {
         assert!(fixture.stored().unwrap().rows.values().all(|row| !row.is_parked));
     }
     assert_eq!(park_all(&mut fixture), 60);
+}
+
+#[test]
+fn stream_of_retries_does_not_starve_other_commands() {
+    let mut fixture = with_parked(2);
+    fixture.send(fixture.retry_request(&[]));
+    let single = fixture.send(fixture.drop_request(&[60]));
+    for _ in 0..50 {
+        fixture.send(fixture.retry_request(&[]));
+        fixture.wait(SECOND / 10);
+    }
+    assert!(fixture.responses.remove(&single).unwrap().is_ok());
+    let mut responses = fixture.responses.values();
+    assert!(responses.any(|response| matches!(response, Err(ConsumerRejection::Busy(_)))));
+    fixture.wait(5 * SECOND);
+    assert!(fixture.call(fixture.retry_request(&[])).is_ok());
 }
 
 #[test]

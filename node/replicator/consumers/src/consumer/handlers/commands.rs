@@ -73,7 +73,7 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             request.subjects.len() <= SELECTED_MAX,
             "give at most 10,000 subjects, or all",
         )?;
-        if request.all && self.backlog.queues.dormant.len() > context.limits.step_rows {
+        if self.is_bulk_retry(request, context) {
             self.bulk
                 .push(BulkQueueChange::Retry(command, Arc::new(request.clone())));
             self.schedule.wake();
@@ -90,6 +90,10 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
             queues.select_with(subjects.iter().filter_map(|it| queues.dormant.get(it)), waits)
         };
         Ok(Some(self.retry_selected(now, command, &selected)))
+    }
+
+    pub(crate) fn is_bulk_retry(&self, request: &v1::RetryQueuesRequest, context: &ConsumerContext) -> bool {
+        request.all && self.backlog.queues.dormant.len() > context.limits.step_rows
     }
 
     /// Applies a retry of all queues to those of one step. Returns the number of queues that have changed.
