@@ -5,7 +5,7 @@ use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_replicate_log::erasure::ErasureSelection;
 
 use crate::pool::{park_all, with_open_pool};
-use crate::rig::{ConsumerFixture, SECOND};
+use crate::rig::{ConsumerFixture, SECOND, ack};
 
 /// The subjects `a/N` have the odd indexes up to 60, and `b/N` the even ones.
 fn with_parked(step_rows: usize) -> ConsumerFixture {
@@ -104,4 +104,31 @@ fn erasure_reaches_queues_that_become_active_between_its_steps() {
     fixture.wait(2 * SECOND);
     let rows = fixture.stored().unwrap().rows;
     assert!(rows.values().map(|row| row.next.0).eq([49]), "{rows:?}");
+}
+
+#[test]
+fn queue_that_passes_an_erased_operation_before_its_step_loses_its_error() {
+    let mut fixture = with_parked(1);
+    fixture.append("x x");
+    let lease = fixture.lease(1, "x:61");
+    assert!(fixture.send_acks(vec![v1::Acknowledgement {
+        error: "secret".into(),
+        delay_milliseconds: Some(100),
+        ..ack(&lease, LeaseAction::Nack)
+    }]));
+    // The second erasure waits for the steps of the first.
+    for index in [1, 61] {
+        fixture.erase(ErasureSelection {
+            indexes: [index].into(),
+            from: 1,
+            through: 62,
+            ..ErasureSelection::default()
+        });
+    }
+    fixture.wait(SECOND / 2);
+    fixture.lease(1, "x:62");
+    fixture.wait(4 * SECOND);
+    let stored = fixture.stored().unwrap();
+    assert_eq!(stored.erasure.0, 64);
+    assert!(stored.rows.values().all(|row| row.error != "secret"));
 }

@@ -27,6 +27,8 @@ const BULK_RETRIES_MIN: usize = 128;
 
 pub(crate) struct ConsumerQueueRefillHandler<'a> {
     gives_leases: bool,
+    /// Reads omit operations whose erasure has yet to reach their queues.
+    is_erasing: bool,
     settings: &'a ValidatedConsumerSettings,
     pulls: &'a WaitingPulls,
     exclusions: &'a WorkerSubjectExclusions,
@@ -39,6 +41,7 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
     pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
         Self {
             gives_leases: consumer.gives_leases(),
+            is_erasing: consumer.bulk.has_erasures(),
             settings: &consumer.settings,
             pulls: &consumer.pulls,
             exclusions: &consumer.exclusions,
@@ -195,6 +198,10 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
             match found {
                 ConsumerReadResult::Operations { operations, through } => {
                     queue.retained_from = None;
+                    if self.is_erasing {
+                        let first = operations.first().map(|it| OperationIndex(it.index));
+                        clear_failures_before(queue, first.unwrap_or(through + 1));
+                    }
                     for operation in operations {
                         queue.push(cached(operation, subject));
                     }
@@ -246,6 +253,9 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
                 if queue.cached_bytes > budget / ONE_QUEUE_DIVISOR {
                     takers.remove(&subject);
                 } else {
+                    if self.is_erasing {
+                        clear_failures_before(queue, OperationIndex(operation.index));
+                    }
                     queue.push(cached(operation, &subject));
                     used += 1;
                 }
@@ -254,6 +264,9 @@ impl<'a> ConsumerQueueRefillHandler<'a> {
         // The remaining queues have taken all their operations up to `through`.
         for subject in &takers {
             self.backlog.queues.edit(subject, |queue| {
+                if self.is_erasing {
+                    clear_failures_before(queue, through + 1);
+                }
                 queue.read_through = queue.read_through.max(through.min(queue.last));
                 queue.find_next();
             });
@@ -316,6 +329,16 @@ fn check_next_operation(queue: &mut OpenQueue, found: &ConsumerReadResult, ready
         ) {
             queue.state = ready;
         }
+    }
+}
+
+/// Clears the failures of a queue if a refill omits the failed operation, and continues at `first`. The step of the erasure would no longer
+/// find that operation in the queue, and would keep an error that may quote it.
+fn clear_failures_before(queue: &mut OpenQueue, first: OperationIndex) {
+    let omits_next = queue.read_through < queue.next && queue.next < first;
+    if omits_next && queue.is_retry() {
+        queue.lease = None;
+        queue.clear_failures();
     }
 }
 
