@@ -19,9 +19,10 @@ use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::erasure::ERASE_SUBJECT;
 use raftlog_replicate_log::history_requests::{
     FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
-    LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
+    HistoryRpc as _, LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
 };
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
@@ -46,6 +47,8 @@ const RECOUNTED_MAX: u64 = 100_000;
 const RECOUNT_BYTES: usize = 1 << 20;
 /// While a read waits for the end of its range, it checks this often whether the disk is full.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval of these checks once the other members could not rule out an erasure.
+const ERASURE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(in crate::runtime) struct ConsumerHistoryReader {
@@ -180,17 +183,41 @@ impl ConsumerHistoryReader {
         mut request: FilteredLogReadRequest,
     ) -> Result<FilteredLogReadResponse, LogQueryError> {
         let last = request.range.to;
-        while timeout(FULL_DISK_CHECK_INTERVAL, self.wait_for_commit(last))
-            .await
-            .is_err()
-        {
+        let mut interval = FULL_DISK_CHECK_INTERVAL;
+        while timeout(interval, self.wait_for_commit(last)).await.is_err() {
             let commit = *self.commits().borrow();
             if commit >= request.range.from && self.handle.status().disk_full {
-                request.limit_to(commit);
-                break;
+                if !self.may_have_erasure(commit + 1, last).await {
+                    request.limit_to(commit);
+                    break;
+                }
+                interval = ERASURE_CHECK_INTERVAL;
             }
         }
         self.query(request).await
+    }
+
+    /// Whether an `$erase` may be among these committed operations, which have not arrived here. Other members can rule that out.
+    async fn may_have_erasure(&self, from: OperationIndex, to: OperationIndex) -> bool {
+        if !self.handle.may_lack_erasure() {
+            return false;
+        }
+        let selection = SubjectSelection::Subject(ERASE_SUBJECT.into());
+        let mut request = FilteredLogReadRequest {
+            range: SubjectFilteredLogRange { selection, from, to },
+            bytes_max: WEIGHT_MIN,
+        };
+        while request.range.from <= to {
+            let response = self.members.query(request.encode()).await;
+            let Some(Outcome::Part(part)) = response.and_then(|response| response.outcome) else {
+                return true;
+            };
+            match request.decode_response(part) {
+                Some(found) if found.operations.is_empty() => request.range.from = found.through + 1,
+                _ => return true,
+            }
+        }
+        false
     }
 
     /// Returns the commit index, once it has reached `index`.
