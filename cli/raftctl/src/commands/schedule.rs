@@ -8,7 +8,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::{Args, Subcommand};
 use raftlog_client::{Error, NewOperation, Options, ScheduleDueTime, ScheduleListQuery};
 use raftlog_http_api::UserTimestamp;
@@ -96,6 +96,14 @@ impl ScheduleArgs {
 }
 
 fn after(text: &str) -> anyhow::Result<ScheduleDueTime> {
+    ensure!(
+        text.contains(char::is_alphabetic),
+        "needs a unit, such as 30m or 7d"
+    );
+    ensure!(
+        !text.contains('M'),
+        "the unit M is ambiguous: write m for minutes, or months"
+    );
     let delay = humantime::parse_duration(text).map_err(|error| anyhow!("{error}; for example 30m or 7d"))?;
     Ok(ScheduleDueTime::After(delay))
 }
@@ -268,7 +276,9 @@ mod tests {
             at("1970-01-01T03:00:00+02:00").unwrap(),
             ScheduleDueTime::At(UNIX_EPOCH + hour)
         );
-        assert!(after("30").unwrap_err().to_string().contains("unit"));
+        for text in ["30", "0", "30M"] {
+            assert!(after(text).unwrap_err().to_string().contains("unit"), "{text}");
+        }
         assert!(
             at("2030-01-31T12:00:00")
                 .unwrap_err()
