@@ -2,6 +2,7 @@
 
 use raftlog_archive::restore::{ArchiveRestore, RestoreExpiryPolicy, RestoredExpiry};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 
 use super::args::ArchiveRestoreArgs;
 use crate::terminal::text::count;
@@ -17,12 +18,25 @@ pub(super) fn policy(arguments: &ArchiveRestoreArgs) -> RestoreExpiryPolicy {
 /// The warning about holes.
 pub(super) fn warning(restore: &ArchiveRestore<'_>) -> Option<String> {
     let expiry = restore.expiry.as_ref().filter(|it| it.holes_through > 0)?;
-    Some(format!(
+    Some(describe_holes(expiry))
+}
+
+fn describe_holes(expiry: &RestoredExpiry) -> String {
+    let has_schedules = expiry
+        .cutoffs
+        .iter()
+        .any(|(prefix, _)| prefix.starts_with(SCHEDULE_PREFIX));
+    let schedules = if has_schedules {
+        "; expired schedules will not fire, even if they were pending at the target"
+    } else {
+        ""
+    };
+    format!(
         "{} up to index {} had expired before they were archived, so consumers pass over them, and earlier operations of expiring \
-         prefixes stay expired even with --ignore-expiry: 'raftctl archive read --from URL' prints those that the archive has",
+         prefixes stay expired even with --ignore-expiry: 'raftctl archive read --from URL' prints those that the archive has{schedules}",
         count(expiry.unarchived_operations, "operation"),
         expiry.holes_through
-    ))
+    )
 }
 
 /// Lines for the plan.
@@ -70,6 +84,18 @@ fn describe(cutoffs: &ExpiryCutoffs) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warning_about_holes_says_that_pending_schedules_may_be_lost() {
+        for (cutoffs, is_expected) in [(r#"{"a/": 5}"#, false), (r#"{"$schedule/a/": 5}"#, true)] {
+            let expiry = RestoredExpiry {
+                cutoffs: serde_json::from_str(cutoffs).unwrap(),
+                holes_through: 5,
+                ..Default::default()
+            };
+            assert_eq!(describe_holes(&expiry).contains("will not fire"), is_expected);
+        }
+    }
 
     #[test]
     fn plan_promises_no_prefix_that_holes_keep_expired() {
