@@ -14,8 +14,9 @@ use raftlog_proto::{
     reason,
     v1::{
         GetLogStatusRequest, GetLogStatusResponse, GetResultHashesRequest, GetResultHashesResponse,
-        ListSubjectsRequest, ListSubjectsResponse, LoggedOperation, ReadRequest, ReadResponse, WatchRequest,
-        WatchResponse, operation_log_client::OperationLogClient, result_log_client::ResultLogClient,
+        ListSubjectsRequest, ListSubjectsResponse, LoggedOperation, ReadRequest, ReadResponse,
+        ScheduleListing, WatchRequest, WatchResponse, operation_log_client::OperationLogClient,
+        result_log_client::ResultLogClient,
     },
 };
 use tonic::{Code, Status, Streaming};
@@ -230,8 +231,13 @@ impl OperationLog {
     }
 
     async fn list(&self, request: &ListSubjectsRequest) -> Result<ListSubjectsResponse, Error> {
+        let mode = if request.schedules() == ScheduleListing::default() {
+            LogReadMode::Subjects
+        } else {
+            LogReadMode::Schedules
+        };
         // The list borrows the state of a read, which has the rules for retries and for the search for a replicator that keeps enough.
-        let mut read = self.start(Selection::new(), LogReadMode::Subjects);
+        let mut read = self.start(Selection::new(), mode);
         let list = |mut client: LogClient| async move { client.list_subjects(request.clone()).await };
         loop {
             let (target, status, failure) = match read.connection().await {
@@ -500,6 +506,8 @@ enum LogReadMode {
     Load,
     /// Only the attempts of [`OperationLog::subjects`].
     Subjects,
+    /// Only the attempts of [`OperationLog::schedules`].
+    Schedules,
 }
 
 /// A watch or a read in progress.
@@ -1005,7 +1013,7 @@ impl Watch {
                     };
                     LogResponseStream::Watch(client.watch(request).await?.into_inner())
                 }
-                LogReadMode::Read | LogReadMode::Load | LogReadMode::Subjects => {
+                LogReadMode::Read | LogReadMode::Load | LogReadMode::Subjects | LogReadMode::Schedules => {
                     LogResponseStream::Read(client.read(self.read_request()).await?.into_inner())
                 }
             })
@@ -1059,6 +1067,9 @@ impl Watch {
     fn next_description(&self) -> String {
         if matches!(self.mode, LogReadMode::Subjects) {
             return "the whole list of subjects".to_owned();
+        }
+        if matches!(self.mode, LogReadMode::Schedules) {
+            return "the whole list of schedules".to_owned();
         }
         if self.selection.since_micros > 0 {
             return "the first operation since that time".to_owned();

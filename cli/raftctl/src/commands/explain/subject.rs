@@ -179,7 +179,12 @@ impl ExplainSubjectReport<'_> {
 
     fn render(&self) -> String {
         let mut paragraphs = Vec::new();
-        paragraphs.extend(self.operations.as_ref().map(|found| found.render(self.subject)));
+        let pending = self.schedules.as_deref().unwrap_or_default();
+        paragraphs.extend(
+            self.operations
+                .as_ref()
+                .map(|found| found.render(self.subject, pending)),
+        );
         paragraphs.extend(self.render_schedules());
         paragraphs.extend(self.reports().iter().map(SubjectConsumerReport::render));
         if self.consumers.as_ref().is_some_and(Vec::is_empty) {
@@ -230,7 +235,7 @@ impl ExplainSubjectReport<'_> {
 }
 
 impl SubjectHistorySummary {
-    fn render(&self, subject: &str) -> String {
+    fn render(&self, subject: &str, pending: &[PendingScheduleView]) -> String {
         let subject = quote(subject.as_bytes());
         if let (None, Some(through)) = (&self.last, self.expired_through) {
             return format!(
@@ -248,6 +253,7 @@ impl SubjectHistorySummary {
                 "Subject {subject} has no operations from index {first} on, where the history of the members begins.\n  Next: if the \
                  cluster has an archive, look for earlier ones with `raftctl archive read --from URL`."
             ),
+            (None, None) if !pending.is_empty() => format!("Subject {subject} has no operations yet."),
             (None, None) => format!(
                 "Subject {subject} has no operations.\n  Next: check its spelling with `raftctl subjects`, and the service that should \
                  have appended them."

@@ -170,6 +170,7 @@ async fn raftctl_sets_shows_and_cancels(at: ServiceAddress, certificates: &TestC
             &["due at 20"][..],
         ),
         ("other", cancel, 3, &["FORBIDDEN"]),
+        ("other", "schedule list", 3, &["list of schedules", "FORBIDDEN"]),
         (
             "acme",
             "schedule list --prefix=acme/",
@@ -180,7 +181,7 @@ async fn raftctl_sets_shows_and_cancels(at: ServiceAddress, certificates: &TestC
             "ops",
             "explain --subject=acme/4",
             0,
-            &["Schedule 'remind' is pending"],
+            &["has no operations yet", "Schedule 'remind' is pending"],
         ),
         ("acme", cancel, 0, &["is cancelled"]),
         ("acme", cancel, 0, &["was not pending"]),
