@@ -387,9 +387,7 @@ impl ReplicatorLog {
         self.writing.operation_added(&operation);
         self.erasures.pending.note(&operation);
         self.expiry.uncommitted.note(&operation);
-        if self.is_sealing() {
-            self.sealing_debt += operation.weight();
-        }
+        self.add_sealing_debt(&operation);
         self.tail.push(operation);
     }
 

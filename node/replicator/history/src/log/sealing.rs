@@ -208,16 +208,30 @@ impl ReplicatorLog {
         self.sealing.read_back(operations);
     }
 
-    /// The size of the new operations that sealing has yet to catch up with. It is 0 while sealing waits for anything but its own work.
+    /// The size of the new operations that sealing has yet to catch up with. It is 0 while sealing waits for anything but its own work
+    /// or expiry.
     pub(super) fn sealing_debt(&self) -> usize {
         if self.is_sealing() { self.sealing_debt } else { 0 }
     }
 
-    pub(super) fn is_sealing(&self) -> bool {
+    pub(super) fn add_sealing_debt(&mut self, operation: &LogOperation) {
+        if !self.is_sealing() {
+            return;
+        }
+        self.sealing_debt += operation.weight();
+        if self.is_disk_full() {
+            // Those that wait for space may have arrived before the first cutoff.
+            self.sealing_debt = self.sealing_debt.max(self.writing.unpersisted_bytes());
+        }
+    }
+
+    fn is_sealing(&self) -> bool {
+        // Expiry frees only chunks. Without a debt, a backlog would fill their space with segments, and leave none for sealing these.
+        let expects_space = !self.expiry.progress.cutoffs().is_empty();
         self.sealed.is_some()
             && self.config.retain_all
             && !self.erasures.is_replacing()
-            && !self.is_disk_full()
+            && (expects_space || !self.is_disk_full())
     }
 
     fn is_complete(&self, builder: &ChunkBuilder) -> bool {
