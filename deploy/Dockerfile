@@ -21,7 +21,7 @@ ARG RUST_IMAGE=docker.io/library/rust:1.95-trixie
 # Base of images with Python: Debian or Ubuntu, for its package python3-grpcio.
 ARG DEBIAN_IMAGE=docker.io/library/debian:trixie-slim
 # The workspace's version.
-ARG VERSION=0.5.0-dev
+ARG VERSION=0.5.0
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src

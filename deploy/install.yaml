@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
 # Only the Deployment mounts the token.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.5.0-dev
+    app.kubernetes.io/version: 0.5.0
   name: raftclusters.raftlog.io
 spec:
   group: raftlog.io
@@ -4824,7 +4824,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.5.0-dev
+    app.kubernetes.io/version: 0.5.0
   name: raftconsumers.raftlog.io
 spec:
   group: raftlog.io
@@ -6779,7 +6779,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
 rules:
   - apiGroups: [raftlog.io]
     resources: [raftclusters, raftconsumers]
@@ -6853,7 +6853,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -6870,7 +6870,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 # Whoever writes one of these runs pods with the Secrets of its namespace, and by a RaftConsumer with any of its ServiceAccounts. So these
 # rules are only for roles that may write Deployments.
@@ -6892,7 +6892,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -6914,7 +6914,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -6935,7 +6935,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -6956,7 +6956,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0-dev"
+    app.kubernetes.io/version: "0.5.0"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -6971,7 +6971,7 @@ spec:
         app.kubernetes.io/instance: raft-operator
         app.kubernetes.io/name: raft-operator
         app.kubernetes.io/part-of: raft-log-replicator
-        app.kubernetes.io/version: 0.5.0-dev
+        app.kubernetes.io/version: 0.5.0
     spec:
       serviceAccountName: raft-operator
       automountServiceAccountToken: true
@@ -6986,13 +6986,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "raft-operator:0.5.0-dev"
+          image: "raft-operator:0.5.0"
           imagePullPolicy: IfNotPresent
           args:
             - --leader-elect
             - "--http-listen=[::]:8080"
-            - --default-node-image=raft-node:0.5.0-dev
-            - --default-replicator-image=raft-replicator:0.5.0-dev
+            - --default-node-image=raft-node:0.5.0
+            - --default-replicator-image=raft-replicator:0.5.0
             - --certificates=true
             - --log-format=plain
           env:

@@ -32,7 +32,7 @@ spec:
           containers:
             - name: erase
               # Use the image in status.images.node of the RaftCluster.
-              image: raft-node:0.5.0-dev
+              image: raft-node:0.5.0
               # The Job ends once the erasure is committed. The alert RaftErasureUnfinished reports a member that does not carry it out.
               # Add --original-time if visits were imported, because those have the time of the import.
               command: [/raftctl, erase, --prefix=visits/, --before=30d, --yes]

@@ -10,8 +10,8 @@ spec:
   # By default, the cluster uses the images that the operator was installed with, and keeps them when the operator is upgraded. Prefer
   # digests to tags.
   #image:
-  #  node: registry.example/raft-node:0.5.0-dev
-  #  replicator: registry.example/raft-replicator:0.5.0-dev
+  #  node: registry.example/raft-node:0.5.0
+  #  replicator: registry.example/raft-replicator:0.5.0
   #  pullSecrets: [{name: registry}]
   storage:
     size: 10Gi

@@ -11,7 +11,7 @@ const IMAGES: &str = "RAFT_TEST_IMAGES";
 /// The variable with the number of repetitions of a measurement.
 const ROUNDS: &str = "RAFT_TEST_ROUNDS";
 const IMAGES_EXAMPLE: &str =
-    "operator=raft-operator:0.5.0-dev,node=raft-node:0.5.0-dev,replicator=raft-replicator:0.5.0-dev";
+    "operator=raft-operator:0.5.0,node=raft-node:0.5.0,replicator=raft-replicator:0.5.0";
 
 /// The images under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,8 +151,8 @@ mod tests {
     #[test]
     fn images_are_given_by_name() {
         let images = ImagesUnderTest::parse(IMAGES_EXAMPLE).unwrap();
-        assert_eq!(images.node, "raft-node:0.5.0-dev");
-        assert_eq!(images.replicator, "raft-replicator:0.5.0-dev");
+        assert_eq!(images.node, "raft-node:0.5.0");
+        assert_eq!(images.replicator, "raft-replicator:0.5.0");
         assert_eq!(images.node_next, None);
         let images = ImagesUnderTest::parse(&format!("{IMAGES_EXAMPLE},node-next=a:2")).unwrap();
         assert_eq!(images.node_next.as_deref(), Some("a:2"));
