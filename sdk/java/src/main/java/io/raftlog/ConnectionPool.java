@@ -1,0 +1,67 @@
+package io.raftlog;
+
+import java.net.http.HttpClient;
+import java.util.Arrays;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import javax.net.ssl.SSLContext;
+
+/** A client of the JDK, which ends with its threads and sockets when its last user releases it. */
+final class ConnectionPool {
+  private static final Pattern CLIENT_ID = Pattern.compile("\\((\\d+)\\)$");
+
+  final HttpClient http;
+
+  /** Null stands for the JDK's default. */
+  final SSLContext tls;
+
+  private final ExecutorService threads = Transport.newThreads("raftlog-http");
+  private final ThreadGroup selectorGroup = Thread.currentThread().getThreadGroup();
+  private final AtomicInteger users = new AtomicInteger(1);
+
+  ConnectionPool(SSLContext tls) {
+    this.tls = tls;
+    // With HTTP/2, the JDK fails requests beyond the server's limit of streams.
+    HttpClient.Builder builder =
+        HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(threads);
+    if (tls != null) {
+      builder.sslContext(tls);
+    }
+    http = builder.build();
+  }
+
+  void retain() {
+    users.incrementAndGet();
+  }
+
+  void release() {
+    if (users.decrementAndGet() > 0) {
+      return;
+    }
+    try {
+      HttpClient.class.getMethod("shutdownNow").invoke(http);
+    } catch (ReflectiveOperationException beforeJdk21) {
+      interruptSelector();
+    }
+    threads.shutdown();
+  }
+
+  /**
+   * JDK 17 to 20 close a client when its selector is interrupted. If that thread is not found, they
+   * close it after a garbage collection.
+   */
+  private void interruptSelector() {
+    Matcher id = CLIENT_ID.matcher(http.toString());
+    if (!id.find()) {
+      return;
+    }
+    String name = "HttpClient-" + id.group(1) + "-SelectorManager";
+    var all = new Thread[2 * selectorGroup.activeCount()];
+    int count = selectorGroup.enumerate(all);
+    Arrays.stream(all, 0, count)
+        .filter(thread -> thread.getName().equals(name))
+        .forEach(Thread::interrupt);
+  }
+}

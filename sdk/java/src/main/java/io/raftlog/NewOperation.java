@@ -1,0 +1,135 @@
+package io.raftlog;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Objects.requireNonNull;
+
+import java.io.ByteArrayOutputStream;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Arrays;
+import java.util.Base64;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeMap;
+
+/** An operation to append. It is immutable. */
+public final class NewOperation {
+  private final String subject;
+  private final byte[] data;
+  private final Map<String, String> headers;
+
+  private NewOperation(String subject, byte[] data, Map<String, String> headers) {
+    this.subject = requireNonNull(subject, "subject");
+    this.data = data;
+    this.headers = Map.copyOf(headers);
+  }
+
+  /**
+   * Returns an operation with at least one byte. The subject, such as {@code orders/42}, may be
+   * empty.
+   */
+  public static NewOperation of(String subject, byte[] data) {
+    return new NewOperation(subject, data.clone(), Map.of());
+  }
+
+  /** Returns an operation with this text in UTF-8. */
+  public static NewOperation of(String subject, String text) {
+    return new NewOperation(subject, text.getBytes(UTF_8), Map.of());
+  }
+
+  /** Returns an operation that cancels a schedule, atomically with the rest of its append. */
+  public static NewOperation scheduleCancellation(String subject, String name) {
+    return of(Schedules.subjectOf(subject, name), "{\"cancel\":true}");
+  }
+
+  /** Returns a copy that also has this header. */
+  public NewOperation withHeader(String name, String value) {
+    return withHeaders(Map.of(name, value));
+  }
+
+  /** Returns a copy that also has these headers. */
+  public NewOperation withHeaders(Map<String, String> more) {
+    var all = new HashMap<>(headers);
+    all.putAll(more);
+    return new NewOperation(subject, data, all);
+  }
+
+  /**
+   * Returns an operation that sets a schedule for this one, atomically with the rest of its append.
+   * The time counts from that append.
+   */
+  public NewOperation scheduled(String name, Duration after) {
+    return scheduled(name, "after_micros", after);
+  }
+
+  /** Like {@link #scheduled(String, Duration)}, with a due time. A past one fires at once. */
+  public NewOperation scheduled(String name, Instant at) {
+    return scheduled(name, "at_micros", Duration.between(Instant.EPOCH, at));
+  }
+
+  private NewOperation scheduled(String name, String field, Duration time) {
+    var wrapped = new ByteArrayOutputStream();
+    wrapped.writeBytes(Json.write(Map.of(field, Schedules.toMicros(time))));
+    wrapped.write('\n');
+    wrapped.writeBytes(data);
+    return new NewOperation(Schedules.subjectOf(subject, name), wrapped.toByteArray(), headers);
+  }
+
+  /** Returns the subject. */
+  public String subject() {
+    return subject;
+  }
+
+  /** Returns a copy of the data. */
+  public byte[] data() {
+    return data.clone();
+  }
+
+  /** Returns the headers. */
+  public Map<String, String> headers() {
+    return headers;
+  }
+
+  long headerBytes() {
+    return headers.entrySet().stream()
+        .mapToLong(header -> (header.getKey() + header.getValue()).getBytes(UTF_8).length)
+        .sum();
+  }
+
+  long totalBytes() {
+    return headerBytes() + subject.getBytes(UTF_8).length + data.length;
+  }
+
+  Map<String, Object> toJson() {
+    Map<String, Object> json = new LinkedHashMap<>();
+    var text = new String(data, UTF_8);
+    if (Arrays.equals(text.getBytes(UTF_8), data)) {
+      json.put("data", text);
+    } else {
+      json.put("data_base64", Base64.getEncoder().encodeToString(data));
+    }
+    json.put("subject", subject.isEmpty() ? null : subject);
+    json.put("headers", headers.isEmpty() ? null : new TreeMap<>(headers));
+    return json;
+  }
+
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof NewOperation operation
+        && subject.equals(operation.subject)
+        && Arrays.equals(data, operation.data)
+        && headers.equals(operation.headers);
+  }
+
+  @Override
+  public int hashCode() {
+    return Objects.hash(subject, Arrays.hashCode(data), headers);
+  }
+
+  @Override
+  public String toString() {
+    return "NewOperation[subject=" + subject + ", " + data.length + " bytes]";
+  }
+}

@@ -1,0 +1,68 @@
+package io.raftlog;
+
+import static java.util.Objects.requireNonNull;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Schedules are operations with subjects of their own, so no version can ignore the time and append
+ * at once.
+ */
+final class Schedules {
+  private static final String PREFIX = "$schedule/";
+
+  /** The cluster rejects this time like any longer one, and its microseconds fit into a long. */
+  private static final Duration TIME_MAX = Duration.ofDays(365_000);
+
+  private Schedules() {}
+
+  /**
+   * The cluster checks the name. A # in it would select another subject, so it becomes another
+   * invalid character.
+   */
+  static String subjectOf(String subject, String name) {
+    return PREFIX + requireNonNull(subject, "subject") + "#" + name.replace('#', '?');
+  }
+
+  /** Rounds up, so that no schedule is early. */
+  static long toMicros(Duration time) {
+    Duration bounded = Deadline.min(Deadline.max(time, Duration.ZERO), TIME_MAX);
+    return TimeUnit.MICROSECONDS.convert(bounded.plusNanos(999));
+  }
+
+  static Instant dueTime(Json json) {
+    return json.time("due_time")
+        .orElseThrow(() -> new Json.MalformedException("due_time is missing"));
+  }
+
+  static SchedulePage list(Cluster cluster, ScheduleQuery query) {
+    Request request = Request.get("list schedules", "/v1/schedules").query(query.parameters);
+    try {
+      return cluster.call(request, page -> SchedulePage.fromJson(page, query));
+    } catch (RaftlogException error) {
+      boolean lacksRoute = error.reason().equals("INVALID_REQUEST") && error.status() == 404;
+      throw lacksRoute ? unavailable(request.action()) : error;
+    }
+  }
+
+  /**
+   * Replaces the error of a version without schedules, which takes their subjects for reserved
+   * ones.
+   */
+  static RaftlogException explainRejection(Append append, RaftlogException error) {
+    boolean hasSchedule =
+        append.operations.stream().anyMatch(operation -> operation.subject().startsWith(PREFIX));
+    boolean isInvalid = error.reason().equals("INVALID_OPERATION") && error.status() == 400;
+    return hasSchedule && isInvalid && !error.details().containsKey("schedules")
+        ? unavailable("append")
+        : error;
+  }
+
+  private static RaftlogException unavailable(String action) {
+    return new RaftlogException(
+        "cannot " + action + ": a member has a version without schedules: upgrade all members",
+        "FEATURE_UNAVAILABLE");
+  }
+}

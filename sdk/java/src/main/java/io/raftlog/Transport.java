@@ -1,0 +1,165 @@
+package io.raftlog;
+
+import java.io.IOException;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
+import java.util.regex.Pattern;
+import javax.net.ssl.SSLContext;
+
+/** Owns the threads, connections and credentials of a client. */
+final class Transport implements AutoCloseable {
+  private static final Pattern TOKEN = Pattern.compile("[!-~]+");
+  private static final Duration THREAD_IDLE_MAX = Duration.ofSeconds(30);
+
+  /** Calls that meet the same silence replace the connections only once. */
+  private static final Duration POOL_AGE_MIN = Duration.ofSeconds(2);
+
+  private final Supplier<SSLContext> tls;
+  private final Supplier<String> tokens;
+  private final ExecutorService senders = newThreads("raftlog-request");
+  private final Set<Exchange> running = ConcurrentHashMap.newKeySet();
+  private final CountDownLatch closed = new CountDownLatch(1);
+  private final ReentrantLock poolLock = new ReentrantLock();
+  private ConnectionPool pool;
+  private Deadline poolReplaceable;
+
+  /** The supplier of tokens may be null, and that of TLS may return null. */
+  Transport(Supplier<SSLContext> tls, Supplier<String> tokens) {
+    this.tls = tls;
+    this.tokens = tokens;
+    // The JDK loads its classes for TLS now, which would take the time of the first call.
+    acquirePool().release();
+  }
+
+  /** After a shutdown, tasks run in the caller, because the JDK's client needs them to clean up. */
+  static ExecutorService newThreads(String name) {
+    return new ThreadPoolExecutor(
+        0,
+        Integer.MAX_VALUE,
+        THREAD_IDLE_MAX.toSeconds(),
+        TimeUnit.SECONDS,
+        new SynchronousQueue<>(),
+        task -> {
+          var thread = new Thread(null, task, name, 0, /* inheritThreadLocals= */ false);
+          thread.setDaemon(true);
+          return thread;
+        },
+        (task, executor) -> task.run());
+  }
+
+  Exchange start(String address, Request request) {
+    var exchange = new Exchange(this, address, request);
+    running.add(exchange);
+    if (isClosed()) {
+      exchange.close();
+    }
+    senders.execute(
+        () -> {
+          exchange.run();
+          running.remove(exchange);
+        });
+    return exchange;
+  }
+
+  Optional<String> token() {
+    if (tokens == null) {
+      return Optional.empty();
+    }
+    String token;
+    try {
+      token = Objects.toString(tokens.get(), "").strip();
+    } catch (RuntimeException error) {
+      throw new Failure("there is no usable token: " + error, "", Map.of(), error);
+    }
+    // The JDK's error would quote the token.
+    if (!TOKEN.matcher(token).matches()) {
+      throw new Failure("there is no usable token: it is empty, or has invalid characters", "");
+    }
+    return Optional.of(token);
+  }
+
+  void send(HttpRequest request, HttpResponse.BodyHandler<Void> handler)
+      throws IOException, InterruptedException {
+    ConnectionPool used = acquirePool();
+    try {
+      used.http.send(request, handler);
+    } finally {
+      used.release();
+    }
+  }
+
+  private ConnectionPool acquirePool() {
+    SSLContext context = tls.get();
+    poolLock.lock();
+    try {
+      if (isClosed()) {
+        throw new Failure("the client is closed", "");
+      }
+      if (pool == null || pool.tls != context) {
+        retirePool();
+        pool = new ConnectionPool(context);
+        poolReplaceable = Deadline.after(POOL_AGE_MIN);
+      }
+      pool.retain();
+      return pool;
+    } finally {
+      poolLock.unlock();
+    }
+  }
+
+  /**
+   * Gives later requests new connections. A firewall that has forgotten one idle connection has
+   * forgotten the others too, and each would cost an attempt.
+   */
+  void distrustConnections() {
+    poolLock.lock();
+    try {
+      if (poolReplaceable.hasPassed()) {
+        retirePool();
+      }
+    } finally {
+      poolLock.unlock();
+    }
+  }
+
+  private void retirePool() {
+    if (pool != null) {
+      pool.release();
+      pool = null;
+    }
+  }
+
+  boolean isClosed() {
+    return closed.getCount() == 0;
+  }
+
+  void awaitClose(Duration time) throws InterruptedException {
+    closed.await(time.toNanos(), TimeUnit.NANOSECONDS);
+  }
+
+  @Override
+  public void close() {
+    closed.countDown();
+    running.forEach(Exchange::close);
+    senders.shutdown();
+    poolLock.lock();
+    try {
+      retirePool();
+    } finally {
+      poolLock.unlock();
+    }
+  }
+}
