@@ -1,0 +1,211 @@
+package io.raftlog;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.function.Function;
+import java.util.stream.LongStream;
+
+/**
+ * Inspects and steers consumers. {@link RaftlogClient#consumers} returns it.
+ *
+ * <p>Each call throws a {@link RaftlogException} if it fails, and is safe to repeat. A count may be
+ * too low if the client has repeated its request.
+ */
+public final class Consumers {
+  private static final String PATH = "/v1/consumers";
+
+  /** Pauses, redeliveries and questions about a subject need this feature level. */
+  private static final int STEERING_LEVEL = 5;
+
+  private record QueuePage(List<OpenQueue> queues, boolean hasMore) {}
+
+  private final Cluster cluster;
+
+  Consumers(Cluster cluster) {
+    this.cluster = cluster;
+  }
+
+  /** Creates a consumer, or changes its settings. A worker does this by itself. */
+  public ConsumerStatus declare(String name, ConsumerSettings settings) {
+    return new ConsumerDeclaration(name, settings.fields).send(cluster, this::status);
+  }
+
+  /** Returns a consumer, or fails with the reason {@code NO_SUCH_CONSUMER}. */
+  public ConsumerStatus get(String name) {
+    return status(Request.get("get consumer " + name, path(name)));
+  }
+
+  /** Returns the consumers that the client may view, by name. */
+  public List<ConsumerStatus> list() {
+    return cluster.call(
+        Request.get("list the consumers", PATH),
+        json -> json.list("consumers").stream().map(ConsumerStatus::new).toList());
+  }
+
+  /** Returns the progress of each consumer whose filter has this subject. */
+  public List<SubjectProgress> ofSubject(String subject) {
+    Request request =
+        Request.get("list the consumers of a subject", PATH)
+            .query("subject", Objects.requireNonNull(subject, "subject"));
+    List<Json> found = steer(request, json -> json.list("consumers"));
+    // A leader of version 0.3.0 ignores the subject.
+    if (!found.stream().allMatch(json -> json.has("queue"))) {
+      throw unavailable(request.action());
+    }
+    return found.stream().map(SubjectProgress::new).toList();
+  }
+
+  /** Deletes a consumer, which ends its workers. */
+  public void delete(String name) {
+    cluster.call(Request.delete("delete consumer " + name, path(name)), json -> json);
+  }
+
+  /** Sets a new start, and forgets all queues and leases. */
+  public ConsumerStatus reset(String name, ConsumerStart start) {
+    return status(command("reset", name, "/reset").json(Map.of("start", start.json)));
+  }
+
+  /** Gives no new leases until {@link #resume}. Running leases finish. */
+  public ConsumerStatus pause(String name) {
+    return steer(command("pause", name, "/pause"), ConsumerStatus::new);
+  }
+
+  /** Ends a pause. A declaration does not end it. */
+  public ConsumerStatus resume(String name) {
+    return steer(command("resume", name, "/resume"), ConsumerStatus::new);
+  }
+
+  /**
+   * Delivers the operations of a subject again from an index on. Returns 1, or 0 if they were all
+   * still to come.
+   */
+  public long redeliver(String name, String subject, long from) {
+    return steer(
+        command("redeliver to", name, "/redeliver").json(Map.of("subject", subject, "from", from)),
+        Consumers::count);
+  }
+
+  /** Returns all open queues, by their next index. */
+  public List<OpenQueue> queues(String name) {
+    return allPages(queuesRequest(name));
+  }
+
+  /**
+   * Returns the queues that are not parked, and have failed attempts or an error, or wait for a
+   * handler that hangs.
+   */
+  public List<OpenQueue> failingQueues(String name) {
+    return allPages(queuesRequest(name).query("failing", true));
+  }
+
+  /** Resumes the queues of these subjects if they are parked or waiting. Returns their number. */
+  public long retry(String name, String... subjects) {
+    return retryQueues(name, Map.of("subjects", List.of(subjects)));
+  }
+
+  /** Resumes all parked and waiting queues. Returns their number. */
+  public long retryAll(String name) {
+    return retryQueues(name, Map.of("all", true));
+  }
+
+  /** Does the same as {@link #retry}, and also ends the running leases of these subjects. */
+  public long forceRetry(String name, String... subjects) {
+    return retryQueues(name, Map.of("subjects", List.of(subjects), "force", true));
+  }
+
+  /**
+   * Counts each of these operations as done, if it is the next of a queue that has failed. Returns
+   * their number.
+   */
+  public long drop(String name, long... indexes) {
+    return dropOperations(name, Map.of("indexes", LongStream.of(indexes).boxed().toList()));
+  }
+
+  /** Does the same as {@link #drop}, and also drops leased operations, which ends their leases. */
+  public long forceDrop(String name, long... indexes) {
+    return dropOperations(
+        name, Map.of("indexes", LongStream.of(indexes).boxed().toList(), "force", true));
+  }
+
+  private long retryQueues(String name, Map<String, Object> body) {
+    return cluster.call(command("retry queues of", name, "/retry").json(body), Consumers::count);
+  }
+
+  private long dropOperations(String name, Map<String, Object> body) {
+    return cluster.call(command("drop operations of", name, "/drop").json(body), Consumers::count);
+  }
+
+  private static long count(Json response) {
+    return response.number("queues");
+  }
+
+  private ConsumerStatus status(Request request) {
+    return cluster.call(request, ConsumerStatus::new);
+  }
+
+  private static Request queuesRequest(String name) {
+    return Request.get("list the queues of consumer " + name, path(name) + "/queues");
+  }
+
+  private List<OpenQueue> allPages(Request first) {
+    List<OpenQueue> queues = new ArrayList<>();
+    Request next = first;
+    while (true) {
+      QueuePage page =
+          cluster.call(
+              next,
+              json ->
+                  new QueuePage(
+                      json.list("queues").stream().map(OpenQueue::new).toList(),
+                      json.flag("more")));
+      queues.addAll(page.queues());
+      if (!page.hasMore() || page.queues().isEmpty()) {
+        return List.copyOf(queues);
+      }
+      next = first.query("after", queues.get(queues.size() - 1).index());
+    }
+  }
+
+  private <T> T steer(Request request, Function<Json, T> decode) {
+    try {
+      return cluster.call(request, decode);
+    } catch (RaftlogException rejection) {
+      throw featureLevelAfter(cluster, rejection) < STEERING_LEVEL
+          ? unavailable(request.action())
+          : rejection;
+    }
+  }
+
+  /**
+   * An earlier version rejects an unknown path or field like any invalid request, so only its level
+   * tells. Throws the rejection if the level cannot explain it.
+   */
+  static long featureLevelAfter(Cluster cluster, RaftlogException rejection) {
+    if (!rejection.reason().equals("INVALID_REQUEST")) {
+      throw rejection;
+    }
+    try {
+      return cluster.call(
+          Request.get("get the status", "/v1/status"), json -> json.number("feature_level"));
+    } catch (RaftlogException unknown) {
+      rejection.addSuppressed(unknown);
+      throw rejection;
+    }
+  }
+
+  static RaftlogException unavailable(String action) {
+    return new RaftlogException(
+        "cannot " + action + ": the cluster lacks this feature: upgrade all members",
+        "FEATURE_UNAVAILABLE");
+  }
+
+  static Request command(String verb, String name, String subpath) {
+    return Request.post(verb + " consumer " + name, path(name) + subpath);
+  }
+
+  static String path(String name) {
+    return PATH + "/" + Request.encode(name);
+  }
+}

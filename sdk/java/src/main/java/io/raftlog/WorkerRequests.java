@@ -1,0 +1,298 @@
+package io.raftlog;
+
+import io.raftlog.WorkerCore.PullAttempt;
+import io.raftlog.WorkerEffect.Acknowledgement;
+import io.raftlog.WorkerEffect.PullKind;
+import java.net.InetAddress;
+import java.net.UnknownHostException;
+import java.security.SecureRandom;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Function;
+import java.util.function.Supplier;
+
+/**
+ * The requests of one worker. Each is repeated until the cluster responds or rejects it, or its
+ * thread is interrupted.
+ */
+final class WorkerRequests {
+  private static final String NAME_HEADER = "Raftlog-Worker";
+
+  /** With the random part, this fills the 64 bytes of a name. */
+  private static final int HOST_LENGTH_MAX = 47;
+
+  /** Many gateways end a request after 15 seconds. */
+  private static final Duration PULL_WAIT = Duration.ofSeconds(10);
+
+  private static final Duration CLOSING_PULL_TIMEOUT = Duration.ofSeconds(2);
+
+  /** Version 0.3.0 rejects a pull with a body. After this time, the node may have been upgraded. */
+  private static final Duration WITHOUT_BODY_FOR = Duration.ofSeconds(30);
+
+  /** About the size of an operation without its data. */
+  private static final int OPERATION_BYTES = 200;
+
+  private final Cluster cluster;
+  private final ConsumerDeclaration declaration;
+  private final SharedWorkerCore core;
+  private final WorkerLog log;
+  private final String workerName = newWorkerName();
+
+  /** By address, the end of its Retry-After. That may be later than the end of a call. */
+  private final Map<String, Deadline> heldUntil = new ConcurrentHashMap<>();
+
+  private final AtomicBoolean hasWarnedOfPostponing = new AtomicBoolean();
+  private volatile Deadline withoutBodyUntil = Deadline.after(Duration.ZERO);
+  private volatile Duration declaredLeaseTimeout;
+
+  WorkerRequests(
+      Cluster cluster, ConsumerDeclaration declaration, SharedWorkerCore core, WorkerLog log) {
+    this.cluster = cluster;
+    this.declaration = declaration;
+    this.core = core;
+    this.log = log;
+  }
+
+  private static String newWorkerName() {
+    String host =
+        Optional.ofNullable(System.getenv("HOSTNAME"))
+            .orElseGet(WorkerRequests::lookUpHost)
+            .replaceAll("[^!-~]", "_");
+    return host.substring(0, Math.min(host.length(), HOST_LENGTH_MAX))
+        + "-"
+        + HexFormat.of().toHexDigits(new SecureRandom().nextLong());
+  }
+
+  private static String lookUpHost() {
+    try {
+      return InetAddress.getLocalHost().getHostName();
+    } catch (UnknownHostException unknown) {
+      return "worker";
+    }
+  }
+
+  ConsumerStatus declare() {
+    Function<Request, ConsumerStatus> call =
+        request ->
+            cluster.call(
+                request.header(NAME_HEADER, workerName),
+                cluster.timeout(),
+                ConsumerStatus::new,
+                new Attempts(cluster, heldUntil));
+    // At the start, an address that is not of a node is wrong, and so is a start that is gone.
+    // Later, both may pass.
+    ConsumerStatus status =
+        outlastOutages(() -> declaration.send(cluster, call), Set.of("", "OUT_OF_RANGE"));
+    declaredLeaseTimeout = status.leaseTimeout();
+    return status;
+  }
+
+  /** Gives the leases to the core. */
+  void pull(PullKind kind) {
+    try {
+      PullResponse response =
+          kind == PullKind.CLOSING
+              ? pullOnce(kind, Duration.ZERO, CLOSING_PULL_TIMEOUT)
+              : outlastOutages(
+                  () ->
+                      pullOnce(
+                          kind,
+                          PULL_WAIT,
+                          cluster
+                              .timeout()
+                              .plusMillis(core.get((state, now) -> state.pullSlack()))),
+                  Set.of());
+      core.update((state, now) -> state.pulled(response.attempt(), response.leases(), now));
+    } catch (CancellationException stopped) {
+      // The closing pull takes over.
+    } catch (RaftlogException failure) {
+      // Without the closing pull, its leases expire.
+      if (kind == PullKind.WAITING) {
+        throw failure;
+      }
+    }
+  }
+
+  private record PullResponse(PullAttempt attempt, List<Lease> leases) {}
+
+  private PullResponse pullOnce(PullKind kind, Duration wait, Duration timeout) {
+    PullAttempts attempts = new PullAttempts(kind, wait);
+    List<Lease> leases =
+        cluster.call(
+            request("pull from", "/pull").waiting(wait),
+            timeout,
+            json -> json.list("leases").stream().map(this::readLease).toList(),
+            attempts);
+    return new PullResponse(attempts.latest, leases);
+  }
+
+  private Lease readLease(Json json) {
+    List<Json> operations = json.list("operations");
+    List<Lease.Entry> entries =
+        operations.stream()
+            .map(entry -> new Lease.Entry(entry.text("id"), Operation.fromJson(entry)))
+            .toList();
+    long bytes =
+        operations.stream()
+            .mapToLong(
+                entry ->
+                    OPERATION_BYTES + entry.text("data", entry.text("data_base64", "")).length())
+            .sum();
+    Optional<Duration> timeout = WireDurations.read(json, "lease_timeout");
+    // Only a node that takes a body has this field.
+    if (timeout.isPresent()) {
+      withoutBodyUntil = Deadline.after(Duration.ZERO);
+    }
+    return new Lease(
+        json.text("token"),
+        json.text("subject", ""),
+        count(json, "attempt"),
+        count(json, "postponements"),
+        timeout.orElse(declaredLeaseTimeout).toMillis(),
+        entries,
+        bytes);
+  }
+
+  private static int count(Json json, String name) {
+    return (int) Math.min(json.number(name, 0), Integer.MAX_VALUE);
+  }
+
+  private final class PullAttempts extends WorkerAttempts {
+    private final PullKind kind;
+    private final Deadline waitEnds;
+    private PullAttempt latest;
+    private long wait;
+    private boolean hasBody;
+
+    PullAttempts(PullKind kind, Duration wait) {
+      super(WorkerRequests.this.cluster, WorkerRequests.this.heldUntil);
+      this.kind = kind;
+      waitEnds = Deadline.after(wait);
+    }
+
+    @Override
+    Request prepare(Request request) {
+      latest =
+          core.get((state, now) -> state.beginPullAttempt(kind, now))
+              .orElseThrow(CancellationException::new);
+      // A repeated pull waits only for the rest of its time. So it ends in time, also if a gateway
+      // cuts each long request.
+      wait = Math.max(waitEnds.left().toMillis(), 0);
+      hasBody = withoutBodyUntil.hasPassed();
+      Map<String, Object> body = new HashMap<>(declaration.fields());
+      body.keySet().retainAll(Set.of("subjects", "prefixes", "delay"));
+      body.put("number", latest.number());
+      body.put("last_answered", latest.lastAnswered());
+      Request sized =
+          request
+              .query("leases", latest.size().leases())
+              .query("max", latest.size().operations())
+              .query("wait", wait + "ms")
+              .waiting(Duration.ofMillis(wait + latest.slack()));
+      return hasBody ? sized.json(body) : sized;
+    }
+
+    @Override
+    Duration delayAfter(String action, String address, Failure failure) {
+      if (hasBody && failure.reason().equals("INVALID_REQUEST")) {
+        withoutBodyUntil = Deadline.after(WITHOUT_BODY_FOR);
+        return Duration.ZERO;
+      }
+      if (failure.reason().isEmpty()) {
+        core.update((state, now) -> state.pullMissed(latest, wait, now));
+      }
+      return super.delayAfter(action, address, failure);
+    }
+  }
+
+  /** Returns the tokens that are lost. */
+  Set<String> acknowledge(List<Acknowledgement> acknowledgements) {
+    try {
+      return post(acknowledgements);
+    } catch (RaftlogException rejection) {
+      // Version 0.4.0 rejects the whole request for an unknown action.
+      List<Acknowledgement> older =
+          acknowledgements.stream()
+              .map(
+                  it ->
+                      new Acknowledgement(
+                          it.held(), it.doneThrough(), it.outcome().withoutPostponement()))
+              .toList();
+      if (!rejection.reason().equals("INVALID_REQUEST") || older.equals(acknowledgements)) {
+        throw rejection;
+      }
+      warnOfPostponing();
+      return post(older);
+    }
+  }
+
+  private Set<String> post(List<Acknowledgement> acknowledgements) {
+    Request request =
+        request("acknowledge to", "/ack")
+            .json(Map.of("acks", acknowledgements.stream().map(WorkerRequests::toJson).toList()));
+    return outlastOutages(
+        () ->
+            cluster.call(
+                request, cluster.timeout(), this::readLost, new WorkerAttempts(cluster, heldUntil)),
+        Set.of());
+  }
+
+  private Set<String> readLost(Json response) {
+    if (response.has("postponed") && !response.flag("postponed")) {
+      warnOfPostponing();
+    }
+    return Set.copyOf(response.list("lost").stream().map(Json::asText).toList());
+  }
+
+  private void warnOfPostponing() {
+    if (!hasWarnedOfPostponing.getAndSet(true)) {
+      log.warn(WorkerWarning.CANNOT_POSTPONE, "");
+    }
+  }
+
+  private static Map<String, Object> toJson(Acknowledgement acknowledgement) {
+    LeaseOutcome outcome = acknowledgement.outcome();
+    Map<String, Object> json = new HashMap<>();
+    json.put("token", acknowledgement.held().lease.token());
+    json.put("action", outcome.action().name().toLowerCase(Locale.ROOT));
+    json.put("done_through", acknowledgement.doneThrough());
+    if (!outcome.error().isEmpty()) {
+      json.put("error", outcome.error());
+    }
+    outcome.delay().ifPresent(delay -> json.put("delay", WireDurations.write(delay)));
+    return json;
+  }
+
+  private Request request(String verb, String subpath) {
+    return Consumers.command(verb, declaration.name(), subpath).header(NAME_HEADER, workerName);
+  }
+
+  private <T> T outlastOutages(Supplier<T> call, Set<String> alsoFinal) {
+    while (true) {
+      try {
+        return call.get();
+      } catch (RaftlogException failure) {
+        if (WorkerAttempts.FINAL_REASONS.contains(failure.reason())
+            || alsoFinal.contains(failure.reason())) {
+          throw failure;
+        }
+        log.warn(WorkerWarning.OUTAGE, failure.getMessage());
+      }
+      try {
+        Thread.sleep(Cluster.DELAY_MAX.toMillis());
+      } catch (InterruptedException ended) {
+        Thread.currentThread().interrupt();
+        throw new CancellationException();
+      }
+    }
+  }
+}

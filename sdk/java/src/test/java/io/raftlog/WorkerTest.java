@@ -1,0 +1,154 @@
+package io.raftlog;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.raftlog.testing.DevServer;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.LongStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
+import org.junit.jupiter.api.extension.RegisterExtension;
+
+/** Tests the parts of a worker that the shared scenarios do not have. */
+@Timeout(300)
+@EnabledIfEnvironmentVariable(named = "RAFTCTL", matches = ".+")
+class WorkerTest {
+  @RegisterExtension static final DevServer SERVER = new DevServer();
+
+  private final RaftlogClient client = SERVER.client().withTimeout(Duration.ofMinutes(2));
+  private final Consumers consumers = client.consumers();
+
+  private Worker.Builder worker(String name, DeliveryHandler handler) {
+    return client.worker(
+        name,
+        ConsumerSettings.builder(ConsumerStart.first())
+            .prefixes(name + "/")
+            .leaseTimeout(Duration.ofHours(1))
+            .maxAttempts(1)
+            .build(),
+        handler);
+  }
+
+  @Test
+  void everyExecutorGetsEachOperationOnce() throws Exception {
+    ExecutorService rejecting =
+        new ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS, new SynchronousQueue<>());
+    AtomicInteger tasks = new AtomicInteger();
+    handleAll("direct", Runnable::run);
+    handleAll("rejecting", rejecting);
+    handleAll(
+        "discarding",
+        task -> {
+          if (tasks.incrementAndGet() > 2) {
+            task.run();
+          }
+        });
+    if (Runtime.version().feature() >= 21) {
+      handleAll(
+          "virtual",
+          (Executor) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null));
+    }
+    rejecting.shutdown();
+    client.append(NewOperation.of("shut/a", "x"));
+    assertThrows(
+        IllegalStateException.class,
+        () -> worker("shut", delivery -> {}).executor(rejecting).start().await());
+  }
+
+  private void handleAll(String name, Executor executor) throws InterruptedException {
+    client.append(
+        LongStream.range(0, 20)
+            .mapToObj(number -> NewOperation.of(name + "/" + number % 10, "x"))
+            .toArray(NewOperation[]::new));
+    BlockingQueue<String> ids = new LinkedBlockingQueue<>();
+    Set<String> seen = new HashSet<>();
+    try (Worker worker =
+        worker(name, delivery -> ids.add(delivery.id())).executor(executor).start()) {
+      while (seen.size() < 20) {
+        assertTrue(seen.add(ids.take()), name);
+      }
+      assertTrue(worker.isRunning());
+    }
+  }
+
+  @Test
+  void anErrorFailsTheAttemptAndAHandlerMayCloseItsWorker() throws Exception {
+    CompletableFuture<Worker> own = new CompletableFuture<>();
+    long index = client.append(NewOperation.of("error/a", "x")).firstIndex();
+    own.complete(
+        worker(
+                "error",
+                delivery -> {
+                  own.get().close();
+                  throw new StackOverflowError("deep");
+                })
+            .drain(Duration.ofHours(1))
+            .start());
+    own.get().await();
+    assertEquals("java.lang.StackOverflowError: deep", consumers.queues("error").get(0).error());
+    assertEquals(QueueState.PARKED, consumers.ofSubject("error/a").get(0).state());
+    assertEquals(List.of(), consumers.failingQueues("error"));
+    consumers.drop("error", index);
+    assertEquals(0, consumers.get("error").parked());
+    consumers.delete("error");
+    assertEquals(
+        "NO_SUCH_CONSUMER",
+        assertThrows(RaftlogException.class, () -> consumers.retryAll("error")).reason());
+  }
+
+  @Test
+  void closingTheClientInterruptsOnlyTheHandler() throws Exception {
+    CountDownLatch began = new CountDownLatch(1);
+    CompletableFuture<Boolean> isLeftInterrupted = new CompletableFuture<>();
+    Executor executor =
+        task ->
+            new Thread(
+                    () -> {
+                      task.run();
+                      isLeftInterrupted.complete(Thread.interrupted());
+                    })
+                .start();
+    DeliveryHandler handler =
+        delivery -> {
+          began.countDown();
+          try {
+            new CountDownLatch(1).await();
+          } finally {
+            Thread.currentThread().interrupt();
+          }
+        };
+    client.append(NewOperation.of("close/a", "x"));
+    Worker worker;
+    try (RaftlogClient own = RaftlogClient.create(SERVER.address())) {
+      ConsumerSettings settings =
+          ConsumerSettings.builder(ConsumerStart.first())
+              .subjects("close/a")
+              .leaseTimeout(Duration.ofHours(1))
+              .build();
+      worker =
+          own.worker("close", settings, handler).executor(executor).drain(Duration.ZERO).start();
+      began.await();
+    }
+    assertFalse(worker.isRunning());
+    assertFalse(isLeftInterrupted.get());
+    assertEquals(0, consumers.get("close").failing());
+  }
+}
