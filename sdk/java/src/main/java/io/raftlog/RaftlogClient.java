@@ -7,6 +7,9 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 
@@ -20,17 +23,20 @@ import javax.net.ssl.SSLContext;
 public final class RaftlogClient implements AutoCloseable {
   final Cluster cluster;
   final Traces traces;
+  private final Set<Worker> workers;
   private final boolean isView;
 
   private RaftlogClient(Cluster cluster, Traces traces) {
     this.cluster = cluster;
     this.traces = traces;
+    workers = ConcurrentHashMap.newKeySet();
     isView = false;
   }
 
   private RaftlogClient(RaftlogClient owner, Duration timeout) {
     cluster = owner.cluster.withTimeout(timeout);
     traces = owner.traces;
+    workers = owner.workers;
     isView = true;
   }
 
@@ -178,12 +184,46 @@ public final class RaftlogClient implements AutoCloseable {
     return Schedules.list(cluster, query);
   }
 
-  /** Ends all calls and watches, and releases the client's threads and connections. */
+  /** Returns the builder of a worker for the consumer with this name. */
+  @SuppressWarnings("try")
+  public Worker.Builder worker(String name, ConsumerSettings settings, DeliveryHandler handler) {
+    requireNonNull(name, "name");
+    requireNonNull(handler, "handler");
+    DeliveryHandler traced =
+        delivery -> {
+          try (AutoCloseable scope = traces.enter(delivery.operation().headers())) {
+            handler.handle(delivery);
+          }
+        };
+    return new Worker.Builder(
+        cluster, workers, new ConsumerDeclaration(name, settings.fields), traced);
+  }
+
+  /** Returns the calls that inspect and steer consumers. */
+  public Consumers consumers() {
+    return new Consumers(cluster);
+  }
+
+  /**
+   * Closes the workers as {@link Worker#close} does. Then it ends all calls and watches, and
+   * releases the client's threads and connections. In a handler, it returns at once, and the client
+   * closes when its workers have ended.
+   */
   @Override
   public void close() {
-    if (!isView) {
-      cluster.transport().close();
+    if (isView) {
+      return;
     }
+    workers.forEach(Worker::stop);
+    if (workers.stream().anyMatch(Worker::isInHandler)) {
+      // The caller's own outcome still needs the connections.
+      CompletableFuture<?>[] ends =
+          workers.stream().map(Worker::termination).toArray(CompletableFuture<?>[]::new);
+      CompletableFuture.allOf(ends).whenComplete((nothing, failure) -> cluster.transport().close());
+      return;
+    }
+    workers.forEach(Worker::close);
+    cluster.transport().close();
   }
 
   /**

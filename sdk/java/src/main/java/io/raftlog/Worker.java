@@ -69,7 +69,7 @@ public final class Worker implements AutoCloseable {
   @Override
   public void close() {
     stop();
-    if (runtime.isInHandler()) {
+    if (isInHandler()) {
       return;
     }
     // An earlier interrupt is a common reason to close, and must not cost the acknowledgements.
@@ -84,6 +84,10 @@ public final class Worker implements AutoCloseable {
     if (isInterrupted) {
       Thread.currentThread().interrupt();
     }
+  }
+
+  boolean isInHandler() {
+    return runtime.isInHandler();
   }
 
   /**

@@ -151,4 +151,21 @@ class WorkerTest {
     assertFalse(isLeftInterrupted.get());
     assertEquals(0, consumers.get("close").failing());
   }
+
+  @Test
+  void aHandlerThatClosesItsClientIsAcknowledged() throws Exception {
+    client.append(NewOperation.of("last/a", "x"));
+    RaftlogClient own = RaftlogClient.create(SERVER.address());
+    ConsumerSettings settings =
+        ConsumerSettings.builder(ConsumerStart.first())
+            .subjects("last/a")
+            .leaseTimeout(Duration.ofHours(1))
+            .build();
+    own.worker("last", settings, delivery -> own.close())
+        .drain(Duration.ofHours(1))
+        .start()
+        .await();
+    assertEquals(List.of(), consumers.queues("last"));
+    own.cluster.transport().awaitClose(Cluster.FOREVER);
+  }
 }
