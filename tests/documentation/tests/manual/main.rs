@@ -5,6 +5,7 @@
 mod api_references;
 mod commands;
 mod go_guide;
+mod java_guide;
 mod monitoring;
 mod printed_addresses;
 mod publishing;

@@ -52,7 +52,13 @@ fn a_push_to_main_runs_the_checks() {
 #[test_support::test]
 fn each_package_has_a_copy_of_the_licence() {
     let licence = fs::read(root().join("LICENSE")).unwrap();
-    for directory in ["charts/raft-operator", "sdk/go", "sdk/python", "sdk/typescript"] {
+    for directory in [
+        "charts/raft-operator",
+        "sdk/go",
+        "sdk/java",
+        "sdk/python",
+        "sdk/typescript",
+    ] {
         let copy = root().join(directory).join("LICENSE");
         assert!(
             !copy.is_symlink() && fs::read(&copy).is_ok_and(|copy| copy == licence),
