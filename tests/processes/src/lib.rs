@@ -34,6 +34,7 @@ pub mod executed_lines;
 pub mod go;
 pub mod history;
 pub mod http;
+pub mod java;
 pub mod key_value;
 pub mod ledger;
 pub mod linearizability;

@@ -1,4 +1,4 @@
-//! Calls the SDKs for Rust, Go, Python and TypeScript in the same way, so that one test serves all.
+//! Calls the SDKs for Rust, Go, Python, TypeScript and Java in the same way, so that one test serves all.
 //!
 //! A call and its response are JSON objects. The drivers for all but Rust are processes, which read a call from each line of their standard
 //! input, run the calls concurrently with one client, and print each response with the `id` of its call.
@@ -40,6 +40,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use test_support::requirements;
 
 use crate::python::PythonInterpreter;
 
@@ -93,7 +94,7 @@ impl BuiltSdkTestDriver {
         Self(SdkTestDriverProgram::Process(Box::new(command)))
     }
 
-    /// The drivers for Rust, Go, Python and TypeScript.
+    /// The drivers for Rust, Go, Python and TypeScript. Java has a group of tests to itself.
     pub fn of_all_sdks() -> Vec<Self> {
         let with_grpc = SdkLanguage::ALL.map(SdkLanguage::build);
         with_grpc.into_iter().chain([Self::typescript(&[])]).collect()
@@ -118,6 +119,19 @@ impl BuiltSdkTestDriver {
         let mut command = crate::typescript::command("driver");
         command.args(flags);
         Self::process(command)
+    }
+
+    /// The driver for Java, which has no `query`.
+    pub fn java() -> Self {
+        Self::process(crate::java::command("driver"))
+    }
+
+    /// The driver for Java on a newer JDK, with calls and handlers on virtual threads.
+    pub fn java_with_virtual_threads() -> Self {
+        if std::env::var_os("RAFT_TEST_NEW_JDK").is_none() {
+            requirements::skip("set RAFT_TEST_NEW_JDK to the directory of a JDK 21 or newer");
+        }
+        Self::process(crate::java::command("virtual-driver"))
     }
 
     /// Starts a client of these nodes, each `HOST:PORT`.

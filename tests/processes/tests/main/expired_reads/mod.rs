@@ -208,3 +208,12 @@ async fn current_and_released_clients_miss_nothing_that_is_kept() {
     }
     Box::pin(commands::check_released(&log, &released.path("raftctl"))).await;
 }
+
+#[test_support::test(Java)]
+#[ignore = "needs Maven"]
+async fn the_java_client_misses_nothing_that_is_kept() {
+    let driver = BuiltSdkTestDriver::java();
+    let log = ExpiredJobsFixture::start(ExpiredJobStorage::Chunk).await;
+    log.wait_for_hole().await;
+    Box::pin(sdks::check(&log, &driver.start(&[log.address()]), 0)).await;
+}

@@ -1,6 +1,6 @@
 //! How a client must behave. The SDKs for Rust, Go and Python run the same scenarios against a misbehaving mock server. Their workers also
-//! run against a real cluster, as do `raftctl deliver` and those for TypeScript. That SDK uses HTTP, so `sdk/typescript/test` has its mock
-//! server.
+//! run against a real cluster, as do `raftctl deliver` and those for TypeScript and Java. These SDKs use HTTP, so `sdk/typescript/test` has
+//! their mock server.
 
 mod appends;
 mod batches;
@@ -8,6 +8,7 @@ mod consumers;
 mod expiry;
 mod gateway;
 mod handlers;
+mod java;
 mod jobs;
 mod links;
 mod loads;
@@ -155,7 +156,10 @@ async fn workers_of_all_sdks_work_with_version_0_3() {
 
 #[test_support::test]
 async fn all_sdks_say_what_version_0_4_lacks() {
-    let drivers = BuiltSdkTestDriver::of_all_sdks();
+    Box::pin(run_with_version_0_4(BuiltSdkTestDriver::of_all_sdks())).await;
+}
+
+async fn run_with_version_0_4(drivers: Vec<BuiltSdkTestDriver>) {
     let cluster = handlers::start_release(&ReleasedBinaries::unpack(ReleasedVersion::V0_4)).await;
     for (number, built) in drivers.into_iter().enumerate() {
         let stage = workers::SdkConsumerWorkerFixture::new(built, &cluster);

@@ -24,13 +24,13 @@ fn typescript_carries_traces_through_the_log() {
     pass_with_both_versions(&mut typescript::command("traces"));
 }
 
-fn pass_with_both_versions(command: &mut Command) {
+pub(super) fn pass_with_both_versions(command: &mut Command) {
     pass(command, binaries::path("raftctl"));
     let released = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
     pass(command.env("RAFT_TEST_LEVEL_4", "1"), &released.path("raftctl"));
 }
 
-fn pass(command: &mut Command, raftctl: &Path) {
+pub(super) fn pass(command: &mut Command, raftctl: &Path) {
     let output = command.env("RAFTCTL", raftctl).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);

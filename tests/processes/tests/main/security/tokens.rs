@@ -112,9 +112,8 @@ async fn start(rules: &str) -> (TestCluster, TestCertificates, MockTokenIssuer, 
     (cluster, certificates, issuer, directory)
 }
 
-#[test_support::test]
-async fn the_python_sdk_follows_its_certificate_and_token_files() {
-    let python = processes::python::PythonInterpreter::find();
+/// A cluster, and the files of two client certificates, two valid tokens and an expired one.
+async fn start_with_credential_files() -> (TestCluster, TestCertificates, tempfile::TempDir) {
     let who = [
         "serviceAccount: shop/checkout",
         "serviceAccount: shop/billing",
@@ -123,7 +122,7 @@ async fn the_python_sdk_follows_its_certificate_and_token_files() {
     ];
     let rules = who.map(|who| format!("{{who: {{{who}}}, may: [submit, read]}}"));
     let (head, _) = RULES.split_once("rules:").expect("the rules come last");
-    let (cluster, certificates, issuer, _directory) =
+    let (cluster, certificates, issuer, directory) =
         start(&format!("{head}rules: [{}]", rules.join(","))).await;
     for name in ["shop", "ops"] {
         let _ = certificates.client(name, SystemTime::now());
@@ -135,6 +134,23 @@ async fn the_python_sdk_follows_its_certificate_and_token_files() {
     ] {
         certificates.write(name, &issuer.token(&change));
     }
+    (cluster, certificates, directory)
+}
+
+#[test_support::test(Java)]
+#[ignore = "needs Maven"]
+async fn the_java_sdk_follows_its_certificate_and_token_files() {
+    let mut command = processes::java::command("tls");
+    let (cluster, certificates, _directory) = start_with_credential_files().await;
+    command.arg(cluster.address(1).to_string());
+    command.arg(certificates.path(""));
+    processes::java::expect_success(&mut command);
+}
+
+#[test_support::test]
+async fn the_python_sdk_follows_its_certificate_and_token_files() {
+    let python = processes::python::PythonInterpreter::find();
+    let (cluster, certificates, _directory) = start_with_credential_files().await;
     let mut command = python.command("sdk/python/tests/with_tls.py");
     command.extend([
         cluster.address(1).to_string(),

@@ -1,0 +1,181 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.raftlog.Append;
+import io.raftlog.Appended;
+import io.raftlog.Batch;
+import io.raftlog.History;
+import io.raftlog.NewOperation;
+import io.raftlog.Operation;
+import io.raftlog.PendingSchedule;
+import io.raftlog.RaftlogClient;
+import io.raftlog.SchedulePage;
+import io.raftlog.ScheduleQuery;
+import io.raftlog.Selection;
+import io.raftlog.SubjectProgress;
+import io.raftlog.Watch;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+
+/** The calls of the driver that need no worker. */
+record ClientCalls(RaftlogClient client, DriverCall call) {
+  private static final Map<String, ?> TIMED_OUT = Map.of("error", "TIMED_OUT");
+
+  Map<String, ?> append() {
+    var append = Append.builder();
+    call.operations.forEach(it -> append.add(withSchedule(it)));
+    call.conditions.forEach(it -> append.unchangedSince(it.subject(), it.unchangedSince()));
+    if (call.wait) {
+      append.waitForExecution();
+    }
+    Appended appended = client.append(append.build());
+    List<String> results =
+        appended.results().stream()
+            .map(result -> result.map(bytes -> new String(bytes, UTF_8)).orElse(null))
+            .toList();
+    return Map.of("first_index", appended.firstIndex(), "results", results);
+  }
+
+  Map<String, ?> read() {
+    History history = client.read(selection());
+    return Map.of(
+        "operations", describeAll(history.operations()),
+        "searched_through", history.searchedThrough(),
+        "expired_through", history.expiredThrough());
+  }
+
+  Map<String, ?> watch() {
+    try (Watch watch = client.watch(selection())) {
+      closeAtTimeout(watch);
+      List<Operation> operations = watch.stream().limit(call.count).toList();
+      return operations.size() < call.count
+          ? TIMED_OUT
+          : Map.of("operations", describeAll(operations));
+    }
+  }
+
+  Map<String, ?> batches() {
+    try (Watch watch = client.watch(selection(), Objects.toString(call.resumeToken, ""))) {
+      closeAtTimeout(watch);
+      List<List<?>> batches = new ArrayList<>();
+      for (Batch batch : watch.batches()) {
+        batches.add(describeAll(batch.operations()));
+        if (batches.stream().mapToInt(List::size).sum() >= call.count) {
+          return Map.of("batches", batches, "resume_token", batch.resumeToken());
+        }
+      }
+      return TIMED_OUT;
+    }
+  }
+
+  Map<String, ?> setSchedule() {
+    NewOperation operation = withoutSchedule(call.operations.get(0));
+    var schedule = call.operations.get(0).schedule;
+    return describe(
+        schedule.atMs() == null
+            ? client.setSchedule(operation, schedule.name(), Duration.ofMillis(schedule.afterMs()))
+            : client.setSchedule(
+                operation, schedule.name(), Instant.ofEpochMilli(schedule.atMs())));
+  }
+
+  Map<String, ?> scheduleNext() {
+    NewOperation operation = withoutSchedule(call.operations.get(0));
+    var schedule = call.operations.get(0).schedule;
+    boolean isSet =
+        schedule.atMs() == null
+            ? client.scheduleNext(
+                operation, schedule.name(), call.from, Duration.ofMillis(schedule.afterMs()))
+            : client.scheduleNext(
+                operation, schedule.name(), call.from, Instant.ofEpochMilli(schedule.atMs()));
+    return Map.of("set", isSet);
+  }
+
+  Map<String, ?> schedules() {
+    var first = ScheduleQuery.builder().limit(call.count);
+    Optional.ofNullable(call.subject).ifPresent(first::subject);
+    Optional.ofNullable(call.prefixes).ifPresent(prefixes -> first.prefix(prefixes[0]));
+    List<Map<String, ?>> schedules = new ArrayList<>();
+    Optional<ScheduleQuery> query = Optional.of(first.build());
+    while (query.isPresent()) {
+      SchedulePage page = client.schedules(query.get());
+      page.schedules().forEach(it -> schedules.add(describe(it)));
+      query = page.next();
+    }
+    return Map.of("schedules", schedules);
+  }
+
+  Map<String, ?> explain() {
+    List<SubjectProgress> consumers = client.consumers().ofSubject(call.subject);
+    return Map.of("consumers", consumers.stream().map(ClientCalls::describe).toList());
+  }
+
+  private Selection selection() {
+    var selection = Selection.builder();
+    Optional.ofNullable(call.subjects).ifPresent(selection::subjects);
+    Optional.ofNullable(call.prefixes).ifPresent(selection::prefixes);
+    Optional.ofNullable(call.expiredThrough).ifPresent(it -> selection.expiredThrough(it, 0));
+    if (call.from > 0) {
+      selection.from(call.from);
+    }
+    if (call.skipExpired) {
+      selection.skipExpired();
+    }
+    return selection.build();
+  }
+
+  private void closeAtTimeout(Watch watch) {
+    CompletableFuture.delayedExecutor(call.timeoutMs, TimeUnit.MILLISECONDS).execute(watch::close);
+  }
+
+  private static NewOperation withoutSchedule(DriverCall.GivenOperation given) {
+    return NewOperation.of(given.subject, given.data).withHeaders(given.headers);
+  }
+
+  private static NewOperation withSchedule(DriverCall.GivenOperation given) {
+    NewOperation operation = withoutSchedule(given);
+    var schedule = given.schedule;
+    if (schedule == null) {
+      return operation;
+    }
+    if (schedule.cancel()) {
+      return NewOperation.scheduleCancellation(given.subject, schedule.name());
+    }
+    return schedule.atMs() == null
+        ? operation.scheduled(schedule.name(), Duration.ofMillis(schedule.afterMs()))
+        : operation.scheduled(schedule.name(), Instant.ofEpochMilli(schedule.atMs()));
+  }
+
+  private static List<?> describeAll(List<Operation> operations) {
+    return operations.stream().map(ClientCalls::describe).toList();
+  }
+
+  static Map<String, ?> describe(Operation operation) {
+    return Map.of(
+        "index", operation.index(),
+        "subject", operation.subject(),
+        "data", operation.text());
+  }
+
+  private static Map<String, ?> describe(PendingSchedule schedule) {
+    return Map.of(
+        "subject", schedule.subject(),
+        "name", schedule.name(),
+        "due_time_ms", schedule.dueTime().toEpochMilli(),
+        "index", schedule.index());
+  }
+
+  private static Map<String, ?> describe(SubjectProgress progress) {
+    return Map.of(
+        "name", progress.consumer().name(),
+        "state", progress.state().name().toLowerCase(Locale.ROOT),
+        "index", progress.index().orElse(0),
+        "scheduled", progress.consumer().scheduled().orElse(0));
+  }
+}

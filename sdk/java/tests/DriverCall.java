@@ -1,0 +1,54 @@
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+
+/** A call as tests/processes/src/drivers/mod.rs describes it. Gson sets the fields. */
+final class DriverCall {
+  record GivenSchedule(String name, long afterMs, Long atMs, boolean cancel) {}
+
+  record GivenCondition(String subject, long unchangedSince) {}
+
+  static final class GivenOperation {
+    String subject = "";
+    String data = "";
+    Map<String, String> headers = Map.of();
+    GivenSchedule schedule;
+  }
+
+  long id;
+  String call;
+  long timeoutMs;
+
+  List<GivenOperation> operations = List.of();
+  List<GivenCondition> conditions = List.of();
+  boolean wait;
+
+  String subject;
+  String[] subjects;
+  String[] prefixes;
+  long from;
+  int count;
+  boolean skipExpired;
+  Long expiredThrough;
+  String resumeToken;
+
+  String name;
+  String worker = "";
+  String address;
+  int concurrency;
+  boolean update;
+  boolean stubborn;
+  Long leaseTimeoutMs;
+  Long attemptTimeoutMs;
+  Double delayMs;
+  long drainMs;
+  Integer maxLeases;
+  String maxRate;
+
+  int handler;
+  String outcome;
+
+  Duration timeout() {
+    return Duration.ofMillis(timeoutMs);
+  }
+}
