@@ -17,6 +17,10 @@ step_long() {
 # The tests of a group, which need a large tool. Only these two targets have groups.
 step_external() { # GROUP
   external_tools "$1"
+  if [[ $1 == java ]]; then
+    find_new_jdk
+    sdk/java/lint
+  fi
   RAFT_TEST_GROUP=$1 run_tests cargo test -p processes -p documentation --test main --test manual -- --include-ignored "$few_at_a_time"
 }
 
@@ -174,7 +178,8 @@ step_optimized() { # PART
     tests/released/check "$directory" "$releases"
   else
     step_tools
-    RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests -- --include-ignored
+    # Without the Java SDK, so that it is no input of this part. The TypeScript SDK makes the same requests.
+    RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests -- --include-ignored --skip=::java:: --skip=::the_java_
   fi
 }
 

@@ -36,7 +36,7 @@ external_tools() { # GROUP
   case $1 in
     browser) debian_packages chromium ;;
     java)
-      type javac mvn &>/dev/null || debian_packages default-jdk-headless maven
+      java_tools
       provide openapi_generator
       ;;
     object_store) provide versitygw azurite ;;
@@ -44,10 +44,28 @@ external_tools() { # GROUP
   esac
 }
 
+java_tools() {
+  type javac mvn &>/dev/null || debian_packages default-jdk-headless maven
+}
+
+# Sets RAFT_TEST_NEW_JDK to a JDK with virtual threads, which Debian 12 lacks. GitHub's setup-java sets JAVA_HOME_25_X64.
+find_new_jdk() {
+  local home
+  for home in "${RAFT_TEST_NEW_JDK-}" "${JAVA_HOME_25_X64-}" /usr/lib/jvm/*-{25,21}-*; do
+    if [[ -n $home && -x $home/bin/java ]]; then
+      export RAFT_TEST_NEW_JDK=$home
+      return
+    fi
+  done
+  provide new_jdk
+  export RAFT_TEST_NEW_JDK=$tools/new_jdk/conda
+}
+
 # Only releases and their tests need these.
 step_release_tools() {
   debian_packages skopeo crossbuild-essential-arm64 qemu-user-static
   [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || rustup target add aarch64-unknown-linux-gnu
+  java_tools
   provide helm cosign docker_registry
 }
 
@@ -206,6 +224,12 @@ install_openapi_generator() {
       -o "$prefix/$library" --global-property supportingFiles=pom.xml >/dev/null
     mvn --quiet --batch-mode --file "$prefix/$library" $plugin:copy-dependencies -DincludeScope=compile -DoutputDirectory="$prefix/$library/jars"
   done
+}
+
+# This JDK stays off PATH, so that the other tests run on the oldest one that the SDK supports.
+install_new_jdk() {
+  command -v micromamba >/dev/null || fail "there is no JDK 21 or newer: install one, and set RAFT_TEST_NEW_JDK to its directory"
+  micromamba create --yes --quiet --prefix "$prefix/conda" --channel conda-forge openjdk=25
 }
 
 install_nginx() {

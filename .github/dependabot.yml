@@ -20,6 +20,11 @@ updates:
     schedule: {interval: weekly}
     groups:
       compatible: {update-types: [minor, patch]}
+  - package-ecosystem: maven
+    directories: [/sdk/java, /sdk/java/tests]
+    schedule: {interval: weekly}
+    groups:
+      compatible: {update-types: [minor, patch]}
   - package-ecosystem: github-actions
     directories: [/]
     schedule: {interval: weekly}

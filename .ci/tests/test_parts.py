@@ -26,6 +26,8 @@ class Selection(unittest.TestCase):
             ("tests/support/src/harness.rs", "kubernetes:life", "fuzz"),
             ("tests/simulation/src/lib.rs", "planted:1of2", "kubernetes:life"),
             ("sdk/python/pyproject.toml", "guides", "macos"),
+            ("sdk/typescript/test/server.ts", "external:java", "macos"),
+            ("sdk/go/worker.go", "long", "external:java"),
             ("Cargo.lock", "instructions", "platform"),
             ("node/server/tests/single_node.rs", "minimal", "kubernetes:life"),
             ("docs/reference/glossary.md", "minimal", "kubernetes:rest"),
@@ -34,6 +36,14 @@ class Selection(unittest.TestCase):
                 self.assertTrue(Path(file).exists())
                 self.assertNotEqual(BY_NAME[affected].distance([file]), UNRELATED)
                 self.assertEqual(BY_NAME[unaffected].distance([file]), UNRELATED)
+
+    def test_the_java_sdk_affects_only_the_parts_that_build_it(self) -> None:
+        def affected(directory: str) -> list[str]:
+            change = plan.git_files("ls-files", "--", directory)
+            return [part.name for part in PARTS if part.distance(change) != UNRELATED]
+
+        self.assertEqual(affected("sdk/java"), ["external:java", "release"])
+        self.assertEqual(affected("sdk/java/tests"), ["external:java"])
 
     def test_a_file_belongs_to_its_innermost_crate(self) -> None:
         crates = {

@@ -43,6 +43,13 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          # The last version is the default.
+          java-version: |
+            25
+            17
       - uses: Swatinem/rust-cache@v2
         if: inputs.cache != ''
         with:
