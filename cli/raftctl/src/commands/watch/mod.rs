@@ -426,6 +426,12 @@ async fn begin(
                 );
                 from = first_index;
             }
+            // A watch has no last index, so the expired operations may be after --to. A read fails only at those in its range.
+            Err(error) if is_expired(&error) && arguments.to.is_some() => {
+                let mut read = log.read_selected(arguments.selection().from_index(from).to_index(to));
+                let first = Box::pin(read.next_or_progress()).await.map_err(read_failure)?;
+                return Ok((read, first));
+            }
             first => return Ok((watch, first.map_err(read_failure)?)),
         }
     }

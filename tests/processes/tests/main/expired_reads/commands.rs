@@ -105,6 +105,10 @@ pub(super) async fn check_current(log: &ExpiredJobsFixture) {
         assert_eq!(finished.stderr.concat().contains(&note), has_note, "{end}");
         finished.expect(0, &["placed"]);
     }
+    for (to, code, word) in [(placed, 0, "placed"), (placed + 1, 1, "expired")] {
+        let line = format!("watch --skip-expired=false --from={placed} --to={to}");
+        run(&line).await.expect(code, &[word]);
+    }
     run("watch --skip-expired=false")
         .await
         .expect(1, &["--skip-expired"]);
