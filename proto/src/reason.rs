@@ -84,7 +84,7 @@ pub const CONDITION_TOO_OLD: &str = "CONDITION_TOO_OLD";
 /// The idempotency key was used for other operations, and `index` in the metadata is that of the first. Nothing was appended.
 pub const IDEMPOTENCY_KEY_REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
 /// The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
-/// the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
+/// the cluster is not set up for erasure or schedules, or a consumer has no room for another queue. Nothing was changed.
 pub const NOT_APPLICABLE: &str = "NOT_APPLICABLE";
 /// No consumer has this name. Nothing was changed.
 pub const NO_SUCH_CONSUMER: &str = "NO_SUCH_CONSUMER";

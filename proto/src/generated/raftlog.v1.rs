@@ -86,7 +86,7 @@ pub enum ErrorReason {
     /// The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended.
     IdempotencyKeyReused = 37,
     /// The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
-    /// the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
+    /// the cluster is not set up for erasure or schedules, or a consumer has no room for another queue. Nothing was changed.
     NotApplicable = 38,
     /// No consumer has this name. Nothing was changed.
     NoSuchConsumer = 39,

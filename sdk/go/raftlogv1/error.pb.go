@@ -107,7 +107,7 @@ const (
 	// The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended.
 	ErrorReason_IDEMPOTENCY_KEY_REUSED ErrorReason = 37
 	// The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
-	// the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
+	// the cluster is not set up for erasure or schedules, or a consumer has no room for another queue. Nothing was changed.
 	ErrorReason_NOT_APPLICABLE ErrorReason = 38
 	// No consumer has this name. Nothing was changed.
 	ErrorReason_NO_SUCH_CONSUMER ErrorReason = 39

@@ -111,7 +111,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     """The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended."""
     NOT_APPLICABLE: _ErrorReason.ValueType  # 38
     """The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
-    the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
+    the cluster is not set up for erasure or schedules, or a consumer has no room for another queue. Nothing was changed.
     """
     NO_SUCH_CONSUMER: _ErrorReason.ValueType  # 39
     """No consumer has this name. Nothing was changed."""
@@ -214,7 +214,7 @@ IDEMPOTENCY_KEY_REUSED: ErrorReason.ValueType  # 37
 """The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended."""
 NOT_APPLICABLE: ErrorReason.ValueType  # 38
 """The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
-the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
+the cluster is not set up for erasure or schedules, or a consumer has no room for another queue. Nothing was changed.
 """
 NO_SUCH_CONSUMER: ErrorReason.ValueType  # 39
 """No consumer has this name. Nothing was changed."""
