@@ -7,6 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
+use raftlog_storage::StorageOpenError;
 use raftlog_time::UnixMicros;
 
 use crate::log::ages::CommitTimeIndex;
@@ -95,6 +96,21 @@ const VERSION_WITHOUT_MARK: u8 = 3;
 const VERSION_WITHOUT_AGES: u8 = 2;
 /// Without a base: the log is not compacted.
 const VERSION_WITHOUT_BASE: u8 = 1;
+
+/// A later release has written the state, with this version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the replicator's state has version {0}, which is newer than this binary")]
+pub(super) struct NewerStateVersion(u8);
+
+impl NewerStateVersion {
+    pub(super) fn in_directory(self, directory: &str) -> StorageOpenError {
+        StorageOpenError::Version {
+            file: format!("the replicator's state in {directory}"),
+            found: self.0.into(),
+            expected: VERSION_WITH_EXPIRY.into(),
+        }
+    }
+}
 
 impl ReplicatorDurableState {
     /// The position after which the segments begin.
@@ -188,6 +204,7 @@ impl ReplicatorDurableState {
         }
         let version = match from.try_get_u8() {
             Ok(version @ VERSION_WITHOUT_BASE..=VERSION) => version,
+            Ok(newer) if newer > VERSION_WITH_EXPIRY => return Err(NewerStateVersion(newer).into()),
             Ok(other) => {
                 bail!("the replicator's state has version {other}, this binary reads {VERSION_WITH_EXPIRY}");
             }

@@ -15,7 +15,7 @@ use crate::effect::ReplicatorLogEffect;
 use crate::log::ReplicatorLog;
 use crate::log::chain::TimestampedLogPosition;
 use crate::log::chunks::ChunkStore;
-use crate::log::durable_state::ReplicatorDurableState;
+use crate::log::durable_state::{NewerStateVersion, ReplicatorDurableState};
 use crate::log::erasure::PendingErasures;
 use crate::log::expiry::UncommittedCutoffs;
 use crate::log::identity::ReplicatorNodeBinding;
@@ -39,6 +39,7 @@ struct LogRecoveryState {
     /// The end of the last hole, or 0. That hole may have been truncated.
     last_hole: OperationIndex,
     state: ReplicatorDurableState,
+    newer_version: Option<NewerStateVersion>,
 }
 
 /// Returns the contents of the data directory, and the last state in its log.
@@ -71,7 +72,12 @@ pub fn open(
         other => unreachable!("the size of the volume was asked for, not {other:?}"),
     };
     let mut recovering = LogRecoveryState::default();
-    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?))?;
+    let opened = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?));
+    if let Some(newer) = recovering.newer_version {
+        // The log reports all rejected content as corrupt, with the advice to start empty.
+        return Err(newer.in_directory(&directory));
+    }
+    let (mut wal, recovery) = opened?;
     DataDirectoryIdentity::check_log(found.as_ref(), &recovery, &directory)?;
     let identity = recovering.identity(found.as_ref(), config.node, owner);
     if found.as_ref() != Some(&identity) {
@@ -124,7 +130,13 @@ impl LogRecoveryState {
         match visit {
             WalReplayItem::Truncate(from) => self.truncate(from),
             WalReplayItem::Record(OperationRecord(operation)) => self.record(&operation),
-            WalReplayItem::State(bytes) => self.state(ReplicatorDurableState::decode(bytes)?),
+            WalReplayItem::State(bytes) => {
+                let decoded = ReplicatorDurableState::decode(bytes);
+                if let Err(error) = &decoded {
+                    self.newer_version = error.downcast_ref::<NewerStateVersion>().copied();
+                }
+                self.state(decoded?)
+            }
         }
     }
 
@@ -405,6 +417,23 @@ mod tests {
         let tail = recovering.tail(through, through)?;
         assert_eq!(tail.position(commit.index), Some(commit));
         Ok((commit, tail.last().index.0))
+    }
+
+    #[test]
+    fn state_of_a_newer_version_is_not_corrupt() {
+        let newer = "the replicator's state in data has format version 8, this binary reads version 7: run the binary that wrote it";
+        for (version, expected) in [(0_u8, None), (7, None), (8, Some(newer))] {
+            let mut recovering = LogRecoveryState::default();
+            assert!(
+                recovering
+                    .visit(WalReplayItem::State(vec![version].into()))
+                    .is_err()
+            );
+            let message = recovering
+                .newer_version
+                .map(|it| it.in_directory("data").to_string());
+            assert_eq!(message.as_deref(), expected);
+        }
     }
 
     #[test]
