@@ -303,6 +303,13 @@ impl ConsumerCore {
             .is_some_and(ConsumerLeaderEpochState::has_waiting_clients)
     }
 
+    /// The number of retries of all queues that run in steps, and are not committed yet.
+    pub fn bulk_retry_count(&self) -> usize {
+        self.epoch
+            .as_ref()
+            .map_or(0, ConsumerLeaderEpochState::bulk_retry_count)
+    }
+
     /// The weight of all operations in memory.
     pub fn cached_bytes(&self) -> usize {
         self.epoch

@@ -229,6 +229,10 @@ impl ConsumerLeaderEpochState {
         self.consumers.values().any(Consumer::is_active) || !self.view_requests.is_empty()
     }
 
+    pub(crate) fn bulk_retry_count(&self) -> usize {
+        self.bulk_retries.len()
+    }
+
     pub(crate) fn cached_bytes(&self) -> usize {
         self.consumers.values().map(Consumer::cached_bytes).sum()
     }

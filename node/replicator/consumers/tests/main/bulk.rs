@@ -47,10 +47,13 @@ fn stream_of_retries_does_not_starve_other_commands() {
     let mut fixture = with_parked(2);
     fixture.send(fixture.retry_request(&[]));
     let single = fixture.send(fixture.drop_request(&[60]));
+    let mut most_retries = 0;
     for _ in 0..50 {
         fixture.send(fixture.retry_request(&[]));
+        most_retries = fixture.core.bulk_retry_count().max(most_retries);
         fixture.wait(SECOND / 10);
     }
+    assert_eq!(most_retries, 4);
     assert!(fixture.responses.remove(&single).unwrap().is_ok());
     let mut responses = fixture.responses.values();
     assert!(responses.any(|response| matches!(response, Err(ConsumerRejection::Busy(_)))));

@@ -40,6 +40,8 @@ raftlog_metrics::declare! {
         pub(super) calls: Gauge = "raftlog_consumer_calls_in_progress",
         /// Reads of the log for consumers, including those that wait for a new operation
         pub(super) reads: Gauge = "raftlog_consumer_reads_in_progress",
+        /// Retries of all queues that run in steps and are not committed yet; at 4, further ones are rejected
+        pub(super) bulk_retries: Gauge = "raftlog_consumer_bulk_retries_in_progress",
     }
 }
 

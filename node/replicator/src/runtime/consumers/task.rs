@@ -314,6 +314,9 @@ impl ConsumerTask {
     fn publish(&self) {
         let metrics = &self.shared.metrics.totals;
         metrics.cached_bytes.set(gauge_value(self.core.cached_bytes()));
+        metrics
+            .bulk_retries
+            .set(gauge_value(self.core.bulk_retry_count()));
         metrics.calls.set(gauge_value(self.responders.len()));
         metrics.reads.set(gauge_value(self.reads.len()));
         let is_awaited = self.core.has_waiting_clients();
