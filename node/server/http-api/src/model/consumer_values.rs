@@ -25,7 +25,16 @@ const DIGITS_MAX: usize = 11;
 pub(crate) struct DurationJson(pub(crate) u64);
 
 impl DurationJson {
+    /// Adds up the parts of a text such as `1h30m`. humantime would also accept spaces, months and fractions of a millisecond.
     pub(crate) fn parse(text: &str) -> Option<Self> {
+        let is_same_part = |left: &u8, right: &u8| left.is_ascii_digit() || !right.is_ascii_digit();
+        let mut parts = text.as_bytes().chunk_by(is_same_part).map(Self::parse_part);
+        let first = parts.next()??;
+        parts.try_fold(first, |sum, part| sum.0.checked_add(part?.0).map(Self))
+    }
+
+    fn parse_part(part: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(part).ok()?;
         UNITS.into_iter().chain([DAYS]).find_map(|(unit, millis)| {
             let digits = text.strip_suffix(unit)?;
             let is_valid = digits.len() <= DIGITS_MAX && (digits == "0" || !digits.starts_with('0'));
@@ -175,13 +184,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_one_unit() {
+    fn durations_are_shown_with_one_unit() {
         for (given, shown) in [
             ("0s", "0s"),
             ("1500ms", "1500ms"),
             ("30s", "30s"),
             ("60s", "1m"),
             ("120m", "2h"),
+            ("1h30m", "90m"),
+            ("1m1s1ms", "61001ms"),
         ] {
             assert_eq!(json!(DurationJson::parse(given)), shown);
         }
@@ -193,7 +204,9 @@ mod tests {
             "-1s",
             "+1s",
             "1.5s",
-            "1m30s",
+            "1m30",
+            "1m 30s",
+            "99999999999d99999999999d99999999999d",
             "1w",
             " 1s",
             "100000000000h",

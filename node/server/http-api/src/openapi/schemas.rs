@@ -162,7 +162,7 @@ impl JsonSchema for TimestampJson {
 
 impl JsonSchema for DurationJson {
     schema_methods!(None, |generator| if generator.contract().is_deserialize() {
-        json_schema!({"type": "string", "pattern": "^(0|[1-9][0-9]{0,10})(ms|s|m|h|d)$"})
+        json_schema!({"type": "string", "pattern": "^((0|[1-9][0-9]{0,10})(ms|s|m|h|d))+$"})
     } else {
         json_schema!({"type": "string"})
     });

@@ -233,7 +233,7 @@ impl ApiParameter<DelayApiParameter> {
         self.parsed(
             query,
             DurationJson::parse,
-            "a duration with one unit, such as 500ms, 90s, 30m, 12h or 7d",
+            "a duration such as 500ms, 90s, 1h30m or 7d",
         )
     }
 }
