@@ -23,6 +23,10 @@ use super::{ConsumerEpochReadiness, ConsumerRuntime};
 const EPOCH_WAIT: Duration = Duration::from_secs(1);
 /// Maximum time to look up a start, for which other members may have to be asked.
 const START_WAIT: Duration = Duration::from_secs(8);
+/// Maximum time that a pull waits for the erasures of earlier leaders.
+const ERASURES_WAIT: Duration = Duration::from_secs(3);
+const MAY_LACK_ERASURES: ConsumerRejection =
+    ConsumerRejection::Busy("the leader's replicator is catching up, and may lack an erasure: try again");
 /// Maximum time that a scrape waits for the status of consumers.
 const SCRAPE_WAIT: Duration = Duration::from_secs(2);
 const START_LOOKUP_FAILED: ConsumerRejection =
@@ -105,6 +109,23 @@ impl ConsumerRuntime {
         }
     }
 
+    /// Holds a pull back until this replicator has the erasures from before its epoch. The leader responds to later erasures only once
+    /// this replicator has them, so only the first pulls of an epoch wait.
+    async fn await_earlier_erasures(&self, commit: OperationIndex) -> Result<(), ConsumerRejection> {
+        let earlier = self.first_pull_commit.fetch_min(commit.0, Ordering::AcqRel);
+        let needed = commit.min(OperationIndex(earlier));
+        let own = *self.history.commits().borrow();
+        // A full disk may take no operation until consumers have finished others, so that those can expire.
+        if own >= needed || !self.handle.may_lack_erasure() || self.handle.status().disk_full {
+            return Ok(());
+        }
+        match timeout(ERASURES_WAIT, self.history.wait_for_commit(needed)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(ConsumerRejection::NotLeading),
+            Err(_elapsed) => Err(MAY_LACK_ERASURES),
+        }
+    }
+
     /// Sends a call to the task, and waits for its reply.
     async fn call_core(&self, call: Box<ConsumerApiCall>) -> Result<ConsumerTaskReply, ConsumerRejection> {
         let slot = Arc::clone(&self.arriving).try_acquire_owned();
@@ -118,6 +139,9 @@ impl ConsumerRuntime {
             Request::Pull(pull) => Some(pull.name.clone()),
             _ => None,
         };
+        if pulled.is_some() {
+            self.await_earlier_erasures(call.commit).await?;
+        }
         let cancel = PullCancelGuard::new(&self.events, pulled.is_some().then_some(id));
         let _ = self.events.send(ConsumerTaskEvent::Call(
             id,

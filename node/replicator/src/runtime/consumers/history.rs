@@ -221,7 +221,10 @@ impl ConsumerHistoryReader {
     }
 
     /// Returns the commit index, once it has reached `index`.
-    async fn wait_for_commit(&self, index: OperationIndex) -> Result<OperationIndex, LogQueryError> {
+    pub(super) async fn wait_for_commit(
+        &self,
+        index: OperationIndex,
+    ) -> Result<OperationIndex, LogQueryError> {
         let mut commits = self.commits();
         let reached = commits.wait_for(|commit| *commit >= index).await;
         reached.map(|commit| *commit).map_err(|_| LogQueryError::Failed)

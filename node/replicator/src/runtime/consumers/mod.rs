@@ -58,6 +58,8 @@ pub(super) struct ConsumerRuntime {
     /// The number of queued events is bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two.
     events: ConsumerEventSender,
     epoch: watch::Sender<ConsumerEpochReadiness>,
+    /// The lowest commit index of the leader that a pull has brought in this epoch; `u64::MAX` before the first.
+    first_pull_commit: AtomicU64,
     has_waiting_clients: AtomicBool,
     /// Has [`ARRIVING_CALLS_MAX`] permits.
     arriving: Arc<Semaphore>,
@@ -103,6 +105,7 @@ impl ConsumerRuntime {
             )),
             events,
             epoch: watch::Sender::new(ConsumerEpochReadiness::Awaited),
+            first_pull_commit: AtomicU64::new(u64::MAX),
             has_waiting_clients: AtomicBool::new(false),
             arriving: Arc::new(Semaphore::new(ARRIVING_CALLS_MAX)),
             last_call: AtomicU64::new(0),

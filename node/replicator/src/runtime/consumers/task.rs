@@ -176,6 +176,7 @@ impl ConsumerTask {
         if is_load {
             self.is_table_invalid = taken.is_err();
         } else if is_boundary {
+            self.shared.first_pull_commit.store(u64::MAX, Ordering::Release);
             self.is_table_invalid = false;
             let state = if self.core.is_serving() {
                 self.has_warned = false;

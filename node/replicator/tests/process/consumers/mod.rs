@@ -2,6 +2,7 @@
 
 mod leader;
 
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
@@ -9,6 +10,7 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::history_question::{Selection, Wanted};
+use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ConsumerStall};
 use tonic::{Code, Status};
 
@@ -132,6 +134,30 @@ async fn workers_get_their_operations_and_metrics_show_what_is_pending() {
     // A node that hangs may not lead any more.
     assert!(!has_consumers(&leader.scrape().await));
     assert!(has_consumers(&leader.during(leader.scrape()).await));
+}
+
+#[test_support::test]
+async fn new_leader_leases_nothing_while_its_replicator_may_lack_an_erasure() {
+    let mut leader = ConsumerLeaderFixture::start(&["--retain-all"]).await;
+    let sealing = v1::SealHistory { retain_all: true };
+    leader.node.send(Message::SealHistory(sealing)).await;
+    leader.commit(&["a"]).await;
+    leader.node.progress(|it| it.history.is_some()).await;
+    leader.begin().await;
+    leader.declare("all", &[], FIRST).await.unwrap();
+
+    // Only the node has the second operation.
+    let envelope = EncodedSubjectAndHeaders::new("b", []).unwrap();
+    leader.log.submit(&envelope, &["x".into()]);
+    assert_rejected(
+        leader.call(pull("all", 20_000)).await,
+        Code::ResourceExhausted,
+        reason::BACKPRESSURE,
+    );
+
+    leader.node.feed(&leader.log.0[1..], 2).await;
+    assert_eq!(leader.pending("all").await, 2);
+    assert_eq!(sorted(leader.consume("all", 2).await), [1, 2]);
 }
 
 #[test_support::test]
