@@ -49,12 +49,21 @@ impl RaftClusterJson {
         }
     }
 
-    /// The message of the condition `Degraded`, if that is true or has a notice.
-    pub(super) fn problem(&self) -> Option<&str> {
-        let mut conditions = self.0.pointer("/status/conditions")?.as_array()?.iter();
-        let degraded =
-            conditions.find(|condition| condition["type"] == "Degraded" && condition["reason"] != "Fine");
-        degraded?.get("message")?.as_str()
+    /// The message of the condition `Degraded`, if that is true or has a notice. If its reason names another condition, the message of that
+    /// condition follows.
+    pub(super) fn problem(&self) -> Option<String> {
+        let conditions = self.0.pointer("/status/conditions")?.as_array()?;
+        let degraded = conditions
+            .iter()
+            .find(|condition| condition["type"] == "Degraded" && condition["reason"] != "Fine")?;
+        let message = degraded["message"].as_str()?;
+        let cause = conditions
+            .iter()
+            .find(|condition| condition["type"] == degraded["reason"] && condition["status"] == "True");
+        match cause.and_then(|cause| cause["message"].as_str()) {
+            Some(details) if details != message => Some(format!("{message}\n  {details}")),
+            _ => Some(message.to_owned()),
+        }
     }
 }
 
@@ -63,6 +72,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn problem_includes_the_condition_that_degraded_refers_to() {
+        for (reason, expected) in [
+            ("ExpiryHeldBack", Some("summary\n  details")),
+            ("NodeMissing", Some("summary")),
+            ("Fine", None),
+        ] {
+            let resource = RaftClusterJson(json!({"status": {"conditions": [
+                {"type": "ExpiryHeldBack", "status": "True", "message": "details"},
+                {"type": "Degraded", "reason": reason, "message": "summary"},
+            ]}}));
+            assert_eq!(resource.problem().as_deref(), expected, "{reason}");
+        }
+    }
 
     #[test]
     fn anonymous_clients_erase_only_without_rules_or_with_the_permission() {
