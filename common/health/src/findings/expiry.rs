@@ -131,7 +131,7 @@ fn held_back(rule: &PrefixExpiry) -> Option<HealthFinding> {
             "It and all later operations of that prefix stay until the consumer has handled them{until}"
         ),
         next: format!(
-            "see `raftctl consumer show {consumer}`; if you can lose its pending work, delete the consumer"
+            "see `raftctl consumer show {consumer}`; start its workers, or retry or drop its parked operations. Delete it only if nobody uses it"
         ),
     })
 }
@@ -220,7 +220,9 @@ mod tests {
     #[test]
     fn hold_is_a_finding_once_it_is_longer_than_the_age() {
         assert_eq!(of_rule(PrefixExpiryState::Active, 7, 1_000), "");
-        assert!(of_rule(PrefixExpiryState::Active, 7, 1_001).contains("Consumer mail holds back"));
+        let text = of_rule(PrefixExpiryState::Active, 7, 1_001);
+        assert!(text.contains("Consumer mail holds back"), "{text}");
+        assert!(text.contains("retry or drop"), "{text}");
     }
 
     #[test]

@@ -81,7 +81,8 @@ pub enum ConsumerRejection {
     OutsidePrefixes(Vec<String>),
     /// No consumer has this name.
     #[error(
-        "there is no consumer {0}: create it with 'raftctl consumer add {0} --start first', or see 'raftctl consumer list'"
+        "there is no consumer {0}: see 'raftctl consumer list', where a RaftConsumer is called NAMESPACE.NAME, or create it with \
+         'raftctl consumer add {0} --start first'"
     )]
     NoSuchConsumer(String),
     /// The declared order differs from the consumer's.

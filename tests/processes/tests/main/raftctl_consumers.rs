@@ -96,7 +96,7 @@ async fn consumers_are_managed_and_a_failing_one_leaves_the_cluster_healthy() {
         ("consumer add mailer --backoff-max 5s", 0, "given settings"),
         ("consumer show mailer", 0, "1s to 5s"),
         ("consumer show mailer", 0, "3 operations pending"),
-        ("consumer show other", 3, "no consumer other"),
+        ("consumer show other", 3, "no consumer other: see"),
     ] {
         says(line, code, &[text]).await;
     }
