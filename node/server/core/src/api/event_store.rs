@@ -57,15 +57,27 @@ impl EventStoreObstacle {
         match self {
             Self::DropsOperations(node) => format!(
                 "{feature} needs --retain-all, which member {node} lacks: give it to every node and replicator, or set \
-                 spec.replicator.retention.all on Kubernetes"
+                 spec.replicator.retention.all on Kubernetes. It also needs the executor none"
             ),
             Self::HasExecutor(node) => format!(
                 "the replicator of node {node} has an executor, which may keep data outside the log and so rules out {feature}: start \
-                 every replicator with --executor none, and use consumers instead"
+                 every replicator with --executor none (spec.replicator.executor on Kubernetes), and use consumers instead"
             ),
             Self::NotReported(node) => format!(
                 "the replicator of node {node} is not ready for {feature}: try again, or see 'raftctl explain'"
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_obstacle_names_both_settings() {
+        let message = EventStoreObstacle::DropsOperations(1).message("scheduling");
+        assert!(message.contains("--retain-all"), "{message}");
+        assert!(message.contains("executor none"), "{message}");
     }
 }
