@@ -6,7 +6,7 @@ use super::RaftCluster;
 use super::validator::CrdValidator;
 use crate::resources::tests::from_yaml;
 
-const SAMPLES: [(&str, &str); 11] = [
+const SAMPLES: [(&str, &str); 12] = [
     ("minimal", include_str!("../../../deploy/samples/minimal.yaml")),
     ("demo", include_str!("../../../deploy/samples/demo.yaml")),
     (
@@ -29,6 +29,7 @@ const SAMPLES: [(&str, &str); 11] = [
     ),
     ("ingress", include_str!("../../../deploy/samples/ingress.yaml")),
     ("delivery", include_str!("../../../deploy/samples/delivery.yaml")),
+    ("jobs", include_str!("../../../deploy/samples/jobs.yaml")),
     ("ledger", include_str!("../../../deploy/samples/ledger.yaml")),
 ];
 
