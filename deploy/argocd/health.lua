@@ -21,6 +21,7 @@ for _, rule in ipairs({
   {"ReconciliationPaused", "Suspended"},
   {"Reconciling", "Progressing"},
   {"Degraded", is_consumer and "Healthy" or is_waiting and "Progressing" or "Degraded"},
+  {"Hibernated", "Suspended"},
   {"Ready", "Healthy"},
 }) do
   local condition = conditions[rule[1]]

@@ -34,6 +34,10 @@ spec:
       name: Level
       priority: 1
       type: integer
+    - jsonPath: .spec.hibernate
+      name: Hibernate
+      priority: 1
+      type: boolean
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -1593,6 +1597,11 @@ spec:
                 x-kubernetes-validations:
                 - message: "the prefixes in expire may not overlap, as jobs/ and jobs/mail/ do: give each subject at most one rule"
                   rule: self.all(one, self.exists_one(other, other.prefix.startsWith(one.prefix)))
+              hibernate:
+                description: |-
+                  While this is true, all pods are stopped, also those of the cluster's RaftConsumers. Volumes and members stay. The archiver catches
+                  up first, and the condition Hibernated reports the progress.
+                type: boolean
               httpApi:
                 description: The HTTP API, which nodes serve next to gRPC on port 5001.
                 properties:
@@ -3972,7 +3981,7 @@ spec:
                 description: |-
                   Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,
                   StorageResizeUnsupported, `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
-                  `HistoryIncomplete`, `VolumeNearlyFull`, `ExpiryPending`, `ExpiryHeldBack`, ReconciliationPaused, Reconciling, Stalled.
+                  `HistoryIncomplete`, `VolumeNearlyFull`, `ExpiryPending`, `ExpiryHeldBack`, Hibernated, ReconciliationPaused, Reconciling, Stalled.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

@@ -114,6 +114,7 @@ impl RaftClusterFixture {
             peer_tls: None,
             pod_defaults: Some(PodDefaultsVersion::LATEST),
             feature_levels: KnownFeatureLevels::default(),
+            hibernation: None,
         };
         for node in 1..=replicas {
             world.pod(node).ready = true;
@@ -129,6 +130,16 @@ impl RaftClusterFixture {
             world.add_member(node, member(node), true);
             world.pod(node).role = Some(if node == 1 { "leader" } else { "follower" }.into());
         }
+        world
+    }
+
+    /// Three members have stopped for a hibernation, and the spec has these other fields now.
+    pub(crate) fn hibernated(spec: &str) -> Self {
+        let mut world = Self::formed(3);
+        world.set_spec(&format!("{spec}\nhibernate: true"));
+        world.observed.pods.clear();
+        world.observed.record = world.record();
+        world.observed.stateful_set.as_mut().unwrap().replicas = 0;
         world
     }
 

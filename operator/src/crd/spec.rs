@@ -46,6 +46,7 @@ use super::tls::TlsSpec;
     printcolumn(name = "Commit", type_ = "integer", json_path = ".status.commitIndex"),
     printcolumn(name = "Disk", type_ = "string", json_path = ".status.disk", priority = 1),
     printcolumn(name = "Level", type_ = "integer", json_path = ".status.featureLevel", priority = 1),
+    printcolumn(name = "Hibernate", type_ = "boolean", json_path = ".spec.hibernate", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 40").message(
         "metadata.name has more than 40 characters, and names of pods and Services are derived from it: choose a shorter name"
@@ -253,9 +254,20 @@ pub struct RaftClusterSpec {
     /// While this is true, the operator changes nothing but the status.
     #[serde(default)]
     pub paused: bool,
+
+    /// While this is true, all pods are stopped, also those of the cluster's RaftConsumers. Volumes and members stay. The archiver catches
+    /// up first, and the condition Hibernated reports the progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub hibernate: Option<bool>,
 }
 
 impl RaftClusterSpec {
+    /// Whether all pods are to be stopped.
+    pub fn hibernates(&self) -> bool {
+        self.hibernate == Some(true)
+    }
+
     /// Whether clients can erase operations.
     pub fn allows_erasure(&self) -> bool {
         self.allow_erasure == Some(true)

@@ -69,7 +69,7 @@ pub struct RaftClusterStatus {
     pub announced_expiry: Vec<AnnouncedExpiryStatus>,
     /// Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,
     /// StorageResizeUnsupported, `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
-    /// `HistoryIncomplete`, `VolumeNearlyFull`, `ExpiryPending`, `ExpiryHeldBack`, ReconciliationPaused, Reconciling, Stalled.
+    /// `HistoryIncomplete`, `VolumeNearlyFull`, `ExpiryPending`, `ExpiryHeldBack`, Hibernated, ReconciliationPaused, Reconciling, Stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

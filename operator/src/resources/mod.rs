@@ -12,6 +12,7 @@ mod executor;
 mod extras;
 pub mod feature_levels;
 pub mod fields;
+pub mod hibernation;
 pub mod home;
 mod http_api;
 pub mod kind;

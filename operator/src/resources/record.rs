@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::feature_levels::KnownFeatureLevels;
+use super::hibernation::HibernationRecord;
 use super::meta::{KubeAppComponent, metadata};
 use super::pod_defaults::PodDefaultsVersion;
 use super::{DesiredKubeObject, KubeObjectKind, names};
@@ -75,6 +76,9 @@ pub struct OperatorClusterRecord {
     /// The feature levels of the cluster and of its images.
     #[serde(default, skip_serializing_if = "KnownFeatureLevels::is_empty")]
     pub feature_levels: KnownFeatureLevels,
+    /// The hibernation; none while the cluster is awake.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernation: Option<HibernationRecord>,
 }
 
 /// The state of the restore of the archive that a cluster was to begin with.
@@ -183,6 +187,7 @@ mod tests {
             ignored_restart: Some("2026-01-01T00:00:00Z".into()),
             is_restored: true,
             has_class_changed: true,
+            hibernation: None,
             restore: Some(BootstrapRestoreState::Done(BootstrapRestoreReport::up_to(3))),
             peer_tls: Some(TlsMode::Prefer),
             pod_defaults: Some(PodDefaultsVersion::FIRST),

@@ -85,3 +85,17 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 13m
         exp_samples: [{labels: '{alertname="RaftOperatorDown"}', value: 1}]
+
+  - name: a cluster hibernates for an hour, and then fails to wake
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_operator_leads', values: '1x80'}
+      - {series: 'raftlog_operator_cluster_condition{namespace="shop", raftcluster="demo", condition="Available", status="true"}', values: '1 0x80'}
+      - {series: 'raftlog_operator_cluster_condition{namespace="shop", raftcluster="demo", condition="Hibernated", status="true"}', values: '0 0 1x58 0x20'}
+      - {series: 'raftlog_operator_cluster_condition{namespace="shop", raftcluster="other", condition="Hibernated", status="true"}', values: '1x80'}
+      - {series: 'raftlog_operator_cluster_condition{namespace="shop", raftcluster="other", condition="StateDiverged", status="true"}', values: '1x80'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[70m])', eval_time: 70m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 72m
+        exp_samples: [{labels: '{alertname="RaftClusterUnavailable"}', value: 1}]

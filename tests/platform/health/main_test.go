@@ -28,13 +28,14 @@ func TestVerdicts(t *testing.T) {
 		{"a rollout has stopped", 2, "Stalled Degraded", "Failed Degraded"},
 		{"volumes cannot grow", 2, "Ready Stalled Degraded", "Failed Degraded"},
 		{"paused", 2, "Ready ReconciliationPaused", "Current Suspended"},
+		{"hibernated", 2, "Hibernated", "InProgress Suspended"},
 		{"a consumer is ready", 2, "RaftConsumer Ready", "Current Healthy"},
 		{"the endpoint of a consumer is down", 2, "RaftConsumer Ready Degraded", "Current Healthy"},
 		{"a consumer cannot reach its cluster", 2, "RaftConsumer Reconciling Degraded", "InProgress Progressing"},
 		{"a consumer lacks its rule", 2, "RaftConsumer Stalled Degraded", "Failed Degraded"},
 	} {
 		var conditions []map[string]string
-		for _, kind := range []string{"Ready", "Degraded", "ReconciliationPaused", "Reconciling", "Stalled"} {
+		for _, kind := range []string{"Ready", "Degraded", "Hibernated", "ReconciliationPaused", "Reconciling", "Stalled"} {
 			status := "False"
 			if slices.Contains(strings.Fields(row.isTrue), kind) {
 				status = "True"

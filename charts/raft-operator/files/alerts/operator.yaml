@@ -8,6 +8,7 @@ groups:
           max by (namespace, raftcluster) (
             raftlog_operator_cluster_condition{condition="Available", status="true"}
           ) == 0
+          unless on (namespace, raftcluster) raftlog_operator_cluster_condition{condition="Hibernated", status="true"} == 1
         for: 10m
         labels:
           severity: critical
@@ -39,6 +40,7 @@ groups:
           max by (namespace, raftcluster) (
             raftlog_operator_cluster_condition{condition="StateDiverged", status="true"}
           ) == 1
+          unless on (namespace, raftcluster) raftlog_operator_cluster_condition{condition="Hibernated", status="true"} == 1
         for: 1m
         labels:
           severity: critical

@@ -153,6 +153,9 @@ impl<'a> ConsumerStatusContext<'a> {
     }
 
     fn pods_blocker(self) -> Option<ConsumerNotReadyReason> {
+        if self.observed.cluster.hibernates() {
+            return None;
+        }
         let wanted = usize::try_from(self.consumer.spec.replicas).unwrap_or(0);
         // A pod on a dead Kubernetes node stays beyond its grace period.
         let workers = self.observed.workers.iter();

@@ -15,11 +15,13 @@ use super::ConsumerController;
 use crate::controller::observe::listener::NamespacedName;
 use crate::controller::observe::nodes::LatestNodeStatusReport;
 use crate::controller::observe::{ownership, status_page, stored};
+use crate::controller::report::condition::HIBERNATED;
 use crate::controller::view::container::{PodProblem, cause_of_end};
 use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::{RaftCluster, RaftConsumer};
 use crate::resources::KubeObjectKind;
 use crate::resources::consumer::cluster_of;
+use crate::resources::hibernation::HibernationPhase;
 use crate::resources::names::{self, CONSUMER_PORT};
 use crate::text::excerpt;
 
@@ -39,6 +41,28 @@ pub(super) enum ReferencedCluster {
     Rejected,
     /// The cluster with its status, and the CAs for its clients once they are published.
     Found(Box<RaftCluster>, Option<String>),
+}
+
+impl ReferencedCluster {
+    /// Whether workers have to stay stopped: from the start of a hibernation until the cluster has a leader again.
+    pub(super) fn hibernates(&self) -> bool {
+        let Self::Found(cluster, _) = self else {
+            return false;
+        };
+        let Some(status) = &cluster.status else {
+            return false;
+        };
+        let condition = status
+            .conditions
+            .iter()
+            .find(|condition| condition.type_ == HIBERNATED);
+        let reason = condition.map_or("", |condition| condition.reason.as_str());
+        let is_stopping = HibernationPhase::STOPPING
+            .iter()
+            .any(|phase| phase.reason() == reason);
+        let awaits_leader = reason == HibernationPhase::Waking.reason() && status.leader.is_none();
+        is_stopping || reason == HIBERNATED || awaits_leader
+    }
 }
 
 /// A pod of a consumer.

@@ -7,7 +7,7 @@ use crate::crd::RaftConsumer;
 use crate::crd::tls::ClientTlsSpec;
 use crate::resources::consumer::{self, WorkerTransport};
 use crate::resources::meta::digest;
-use crate::resources::{DesiredKubeObject, tls};
+use crate::resources::{DesiredKubeObject, home, tls};
 
 /// The label of the step that writes an object.
 pub(super) const APPLY: &str = "apply";
@@ -37,7 +37,10 @@ pub(super) fn plan(
     let Some(connection) = connection.filter(|_| !observed.has_leftover(consumer)) else {
         return ConsumerReconcilePlan::default();
     };
-    let (deployment, revision) = consumer::deployment(consumer, &connection, image);
+    let (mut deployment, revision) = consumer::deployment(consumer, &connection, image);
+    if observed.cluster.hibernates() {
+        home::stop(&mut deployment);
+    }
     let objects = [consumer::config_map(consumer, &connection), deployment];
     ConsumerReconcilePlan {
         objects: objects

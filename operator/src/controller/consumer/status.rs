@@ -21,6 +21,8 @@ use crate::text::excerpt;
 const READY: &str = "Ready";
 const DEGRADED: &str = "Degraded";
 const PAUSED: &str = "Paused";
+const CLUSTER_HIBERNATED: &str = "ClusterHibernated";
+const UNTIL_AWAKE: &str = "nothing is delivered until the RaftCluster wakes from its hibernation";
 /// Failing queues are reported once an operation has been pending for this time: single failures are normal.
 const FAILING_SECONDS: u64 = 30;
 
@@ -46,6 +48,9 @@ pub(super) fn status(
         StatusConditionValue::new(kind, is, &blocker.reason, &blocker.message)
     };
     let in_effect = |kind, is| match wanted {
+        _ if context.observed.cluster.hibernates() => {
+            StatusConditionValue::new(kind, is, CLUSTER_HIBERNATED, UNTIL_AWAKE)
+        }
         0 => StatusConditionValue::new(kind, is, PAUSED, "spec.replicas is 0, so nothing is delivered"),
         _ => StatusConditionValue::new(
             kind,
@@ -122,6 +127,9 @@ fn delivery(
         return StatusConditionValue::new(DEGRADED, true, "ChunkDamaged", message);
     }
     let Some((status, figures)) = report else {
+        if context.observed.cluster.hibernates() {
+            return StatusConditionValue::unknown(DEGRADED, CLUSTER_HIBERNATED, UNTIL_AWAKE);
+        }
         if consumer.spec.replicas == 0 {
             return StatusConditionValue::unknown(
                 DEGRADED,

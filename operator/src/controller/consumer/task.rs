@@ -74,11 +74,13 @@ impl<'a> ConsumerReconciler<'a> {
             let _ = tokio::time::timeout(pause, wake.notified()).await;
             tokio::time::sleep(BATCH_WINDOW).await;
         }
+        controller.shared.running_consumers.remove(key);
     }
 
     /// Returns the pause until the next reconciliation, unless a change wakes the task.
     async fn reconcile(&mut self, object: &DynamicObject) -> Duration {
         if object.metadata.deletion_timestamp.is_some() {
+            self.controller.shared.running_consumers.remove(self.key);
             return REQUEUE_WHILE_SETTLED;
         }
         if self.generation != object.metadata.generation {
@@ -96,6 +98,25 @@ impl<'a> ConsumerReconciler<'a> {
         });
         self.report(object, &last, status).await;
         pause
+    }
+
+    /// Tells the cluster's task whether a hibernation has to wait for workers. A pod on a dead Kubernetes node does not count.
+    fn register_pods(&self, consumer: &RaftConsumer, observed: &ObservedRaftConsumer) {
+        let registry = &self.controller.shared.running_consumers;
+        if observed
+            .workers
+            .iter()
+            .any(|worker| worker.pod.overdue_seconds == 0)
+        {
+            let (namespace, name) = cluster_of(consumer);
+            let cluster = NamespacedName {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+            };
+            registry.insert(self.key.clone(), cluster);
+        } else {
+            registry.remove(self.key);
+        }
     }
 
     async fn report_oom_kills(&mut self, consumer: &RaftConsumer) {
@@ -128,6 +149,7 @@ impl<'a> ConsumerReconciler<'a> {
             return Ok((last.clone(), REQUEUE_AFTER_STEP));
         }
         let observed = self.observer.observe(self.controller, self.key, &consumer).await;
+        self.register_pods(&consumer, &observed);
         let plan = plan(&consumer, &observed, &self.controller.shared.default_images.node);
         let changed = self.apply_plan(&consumer, &plan, &observed).await;
         self.report_oom_kills(&consumer).await;

@@ -502,3 +502,30 @@ fn a_copy_stays_stopped_if_it_names_a_cluster_in_another_namespace() {
         }
     }
 }
+
+#[test]
+fn workers_stop_from_the_start_of_a_hibernation_until_there_is_a_leader() {
+    for (reason, leader, pods) in [
+        ("Requested", Some("demo-0"), 1),
+        ("StoppingClients", Some("demo-0"), 0),
+        ("Hibernated", None, 0),
+        ("Waking", None, 0),
+        ("Waking", Some("demo-0"), 1),
+    ] {
+        let mut world = RaftConsumerFixture::new("{}");
+        let condition = json!({
+            "type": "Hibernated", "status": "False", "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z",
+        });
+        let reported = json!({"leader": leader, "conditions": [condition]});
+        world.observed.cluster = found("replicas: 3", reported, Some("ca"));
+        assert_eq!(
+            world.plan().objects[1].body.as_ref().unwrap()["spec"]["replicas"],
+            pods,
+            "{reason}"
+        );
+        world.observed.workers.truncate(pods);
+        let status = world.status(true);
+        assert_eq!(summary(&status).0, "Ready", "{reason}");
+        assert_eq!(status.conditions[0].reason == "ClusterHibernated", pods == 0);
+    }
+}

@@ -25,7 +25,7 @@ pub(super) fn halt_plan(
 ) -> Option<ClusterReconcilePlan> {
     let here = home::of(desired.cluster);
     let original = original(&here, observed)?;
-    let mut plan = converge(desired, observed, *raft);
+    let mut plan = converge(desired, observed, *raft, None);
     let housekeeping: Vec<ReconcileStep> = claims(observed)
         .filter_map(|(_, claim)| annotate(claim, &original))
         .collect();

@@ -34,9 +34,9 @@ const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
 const IGNORE_EXPIRY: &str = "bootstrap.archive.ignoreExpiry";
 /// The fields that count only until the restore is over, and have no effect afterwards.
 const RESTORE_FIELDS: [&str; 3] = [ERASE, IGNORE_ERASURES, IGNORE_EXPIRY];
-/// The field that is never recorded, so that its loss only stops expiry. Released operators halt at every recorded field that they miss,
-/// which would leave pods deleting operations by rules that nobody can see or change.
-const EXPIRE: &str = "expire";
+/// The fields that are never recorded, so that their loss only stops expiry or wakes the cluster. Released operators halt at every recorded
+/// field that they miss, which would leave pods stopped, or deleting operations by rules that nobody can see or change.
+const UNRECORDED: [&str; 2] = ["expire", "hibernate"];
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -132,7 +132,8 @@ pub fn next(
     let spec = json!(cluster.spec);
     let is_restore_due =
         matches!(observed.record.restore, None | Some(BootstrapRestoreState::Due)) && !observed.is_formed();
-    let counts = |field: &str| field != EXPIRE && (!RESTORE_FIELDS.contains(&field) || is_restore_due);
+    let counts =
+        |field: &str| !UNRECORDED.contains(&field) && (!RESTORE_FIELDS.contains(&field) || is_restore_due);
     let present = PRUNABLE
         .iter()
         .map(String::as_str)

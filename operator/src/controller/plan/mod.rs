@@ -9,6 +9,7 @@ pub mod fields;
 mod files;
 mod formation;
 pub mod growth;
+mod hibernation;
 pub mod images;
 mod labels;
 pub mod lost_volumes;
@@ -35,6 +36,7 @@ use super::view::raft::raft_of;
 use super::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
 use crate::crd::status::ClusterImages;
+use crate::resources::hibernation::HibernationRecord;
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{self, DesiredKubeObject, pod, record::OperatorClusterRecord};
 
@@ -195,7 +197,21 @@ pub fn plan(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) ->
     let raft = raft_of(&observed.pods, desired.liveness_timeout());
     copy::halt_plan(desired, observed, &raft)
         .or_else(|| fields::halt_plan(desired, observed, &raft))
-        .unwrap_or_else(|| converge(desired, observed, raft))
+        .unwrap_or_else(|| converge_or_hibernate(desired, observed, raft))
+}
+
+fn converge_or_hibernate(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: RaftStatusView<'_>,
+) -> ClusterReconcilePlan {
+    let next = hibernation::next(desired, observed, &raft);
+    let mut plan = converge(desired, observed, raft, next);
+    if let Some(record) = next {
+        hibernation::stop_pods(&mut plan, record.phase, desired, observed);
+    }
+    plan.problem = plan.problem.or_else(|| hibernation::obstacle(desired, observed));
+    plan
 }
 
 /// The next actions towards a spec that is complete.
@@ -203,6 +219,7 @@ fn converge(
     desired: &DesiredRaftCluster<'_>,
     observed: &ObservedRaftCluster,
     raft: RaftStatusView<'_>,
+    hibernation: Option<HibernationRecord>,
 ) -> ClusterReconcilePlan {
     let images = desired.images(observed);
     let wanted = template::wanted(desired, &images, observed);
@@ -210,6 +227,9 @@ fn converge(
     let mut chosen = template::choose(wanted, desired, observed, &raft, &feature_levels);
     let diverged_at = divergence::stop(&mut chosen, observed);
     dropped::pause(&mut chosen, desired.cluster, observed);
+    if hibernation.is_some() {
+        hibernation::postpone_rollout(&mut chosen, observed);
+    }
     let replicas = size::pods(desired, observed, &raft);
     let data_problem =
         formation::mixed_data(observed, &raft).or_else(|| formation::lost_data(observed, replicas));
@@ -262,6 +282,7 @@ fn converge(
         is_restored: observed.record.is_restored
             || (desired.begins_with_an_archive() && (observed.is_formed() || observed.has_kept_data())),
         has_class_changed: claim_template::has_class_changed(desired, observed),
+        hibernation,
         ..observed.record.clone()
     };
     // While users have to decide which data to keep, no node is bootstrapped.

@@ -10,7 +10,7 @@ use crate::controller::view::pod::ObservedKubePod;
 use crate::controller::view::raft::hex;
 
 /// An election may take this long.
-const ELECTION_SECONDS: u64 = 30;
+pub(super) const ELECTION_SECONDS: u64 = 30;
 
 /// The cause, if no leader has been known for a while.
 pub(super) fn lost(
@@ -20,6 +20,18 @@ pub(super) fn lost(
     let voters = voters(observed);
     if raft.leader.is_some() || observed.leaderless_seconds < ELECTION_SECONDS || voters.is_empty() {
         return None;
+    }
+    if observed
+        .stateful_set
+        .as_ref()
+        .is_some_and(|set| set.replicas == 0)
+    {
+        return Some(ReconcilePlanProblem {
+            reason: "QuorumLost",
+            message: "the StatefulSet is scaled to 0, so there is no leader: unless deploy/recover is at work, set spec.paused to false, \
+                      and spec.hibernate to true if the cluster is to stay stopped"
+                .into(),
+        });
     }
     let missing: Vec<String> = voters
         .iter()

@@ -32,6 +32,8 @@ pub(super) fn pods(
         .iter()
         .map(|member| member.node)
         .max();
+    // The status lacks the members of a cluster that hibernated during its formation.
+    let known = known.or(observed.record.hibernation.map(|record| record.pods));
     let known = known.unwrap_or_default().min(PODS_MAX);
     let adopted = observed
         .claims

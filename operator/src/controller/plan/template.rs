@@ -17,7 +17,7 @@ use crate::resources::pod::{self, revision};
 use crate::resources::record::{self, FailedRollout};
 
 /// The rollout stops if a pod's image or container does not start within this time.
-const STUCK_SECONDS: i64 = 30;
+pub(super) const STUCK_SECONDS: i64 = 30;
 /// The rollout stops if a running pod is not ready within this time.
 const UNREADY_SECONDS: i64 = 600;
 
@@ -138,11 +138,12 @@ pub(super) fn choose(
 
 /// The digest of the spec's fields that pods depend on.
 fn spec_digest(spec: &RaftClusterSpec) -> String {
-    const OTHER_FIELDS: [&str; 10] = [
+    const OTHER_FIELDS: [&str; 11] = [
         "access",
         "console",
         "replicas",
         "paused",
+        "hibernate",
         "storage",
         "service",
         "serviceAccount",

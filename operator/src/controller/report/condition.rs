@@ -42,6 +42,9 @@ pub const EXPIRY_PENDING: &str = "ExpiryPending";
 /// Type of the condition that a consumer has kept operations from expiring for longer than the age of their rule.
 pub const EXPIRY_HELD_BACK: &str = "ExpiryHeldBack";
 
+/// Type of the condition that all pods have stopped for `spec.hibernate`, and the reason of the conditions that this affects.
+pub const HIBERNATED: &str = "Hibernated";
+
 /// Type of the condition that the operator is on its way to the spec. The name is that of kstatus.
 pub const RECONCILING: &str = "Reconciling";
 
@@ -49,7 +52,7 @@ pub const RECONCILING: &str = "Reconciling";
 pub const STALLED: &str = "Stalled";
 
 /// All types, in the order of the status.
-const TYPES: [&str; 23] = [
+const TYPES: [&str; 24] = [
     "Ready",
     "Available",
     "Progressing",
@@ -70,6 +73,7 @@ const TYPES: [&str; 23] = [
     VOLUME_NEARLY_FULL,
     EXPIRY_PENDING,
     EXPIRY_HELD_BACK,
+    HIBERNATED,
     "ReconciliationPaused",
     RECONCILING,
     STALLED,

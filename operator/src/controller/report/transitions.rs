@@ -5,7 +5,7 @@ use kube::runtime::events::EventType;
 use raftlog_health::words;
 
 use super::condition::{
-    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, EXPIRY_HELD_BACK, HISTORY_INCOMPLETE,
+    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, EXPIRY_HELD_BACK, HIBERNATED, HISTORY_INCOMPLETE,
     OPERATIONS_PARKED, RESTORED, STATE_DIVERGED,
 };
 use super::conditions::degraded::NODE_MISSING;
@@ -159,6 +159,9 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
         return None;
     }
     let is_new = last.is_none_or(|last| last.reason != reason);
+    if reason == HIBERNATED {
+        return (kind == HIBERNATED && is_new).then(|| (EventType::Normal, reason.to_owned()));
+    }
     if kind == RESTORED {
         return match reason {
             RESTORED if is_new => Some((EventType::Normal, reason.to_owned())),

@@ -3,6 +3,7 @@
 mod certificates;
 mod fields;
 mod files;
+mod hibernation;
 mod steps;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use super::report::events::KubeEventRecorder;
 use super::report::metrics::OperatorMetrics;
 use super::report::reporter::ClusterStatusReporter;
 use super::rollout_lock::RolloutLock;
+use super::running_consumers::RunningConsumerRegistry;
 use super::supervisor::ResourceController;
 use super::view::ObservedRaftCluster;
 use super::view::observer::RaftClusterObserver;
@@ -40,6 +42,7 @@ use super::view::results::{DivergenceCheckLimiter, DivergenceMonitor};
 use crate::crd::RaftCluster;
 use crate::crd::status::{ClusterImages, RaftClusterStatus};
 use crate::resources::fields::SpecFieldPresenceRecord;
+use crate::resources::hibernation::HibernationPhase;
 use crate::resources::names;
 
 /// Changes within this time are reconciled together.
@@ -79,6 +82,8 @@ pub struct ControllerContext {
     pub rollout_lock: RolloutLock,
     /// Limits comparisons of results to a few clusters at a time.
     pub comparisons: DivergenceCheckLimiter,
+    /// The RaftConsumers that have pods.
+    pub running_consumers: RunningConsumerRegistry,
 }
 
 impl ResourceController for ControllerContext {
@@ -253,6 +258,12 @@ impl ClusterReconciler {
         let observed_at = Instant::now();
         let mut observed = self.observer.observe(&cluster.spec, last_status).await?;
         self.follow_fields(&mut cluster, &mut observed).await?;
+        if cluster.spec.hibernates() {
+            self.observe_other_pods(&mut observed);
+        }
+        if observed.stops_members() {
+            self.archiver = ArchiverPoller::default();
+        }
         let watch_failure = watch_failure.as_deref();
         Ok(self
             .serve(&cluster, observed, last_status, observed_at, watch_failure)
@@ -307,7 +318,8 @@ impl ClusterReconciler {
         };
         observed.results = results;
         observed.restarts = self.results.restarts();
-        observed.archive = cluster.spec.archive.as_ref().map(|_| {
+        let has_archiver = cluster.spec.archive.is_some() && !observed.stops_members();
+        observed.archive = has_archiver.then(|| {
             let NamespacedName { namespace, name } = &self.key;
             let host = format!("{}.{namespace}.svc", names::archive(name));
             let committed = raft.leader.map(|(_, leader)| leader.commit_index);
@@ -354,9 +366,13 @@ impl ClusterReconciler {
         }
     }
 
-    /// The time for which no leader has been known; 0 before the cluster is formed.
+    /// The time for which no leader has been known; 0 before the cluster is formed, and while it hibernates or wakes.
     fn leaderless_seconds(&mut self, has_leader: bool, observed: &ObservedRaftCluster) -> u64 {
-        self.leaderless_since = if has_leader || !observed.is_formed() {
+        let expects_leader = observed.is_formed()
+            && observed
+                .hibernation_phase()
+                .is_none_or(HibernationPhase::expects_leader);
+        self.leaderless_since = if has_leader || !expects_leader {
             None
         } else {
             self.leaderless_since.or_else(|| Some(Instant::now()))

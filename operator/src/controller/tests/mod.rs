@@ -261,7 +261,7 @@ async fn an_invalid_spec_is_reported_in_the_status_and_by_an_event() {
     let status = controller
         .writes(status_with("QuorumAtRisk", "InvalidSpec"))
         .await;
-    assert_eq!(status["status"]["conditions"].as_array().map(Vec::len), Some(23));
+    assert_eq!(status["status"]["conditions"].as_array().map(Vec::len), Some(24));
     let event = controller.writes(event("InvalidSpec")).await;
     assert_eq!(
         (&event["regarding"]["name"], &event["regarding"]["uid"]),

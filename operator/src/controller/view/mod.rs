@@ -19,6 +19,7 @@ pub mod tls;
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use self::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
@@ -34,18 +35,25 @@ use crate::controller::observe::missing_pods::PodCreationError;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{ClusterImages, MemberStatus, RaftClusterStatus};
 use crate::resources::fields::SpecFieldPresenceRecord;
+use crate::resources::hibernation::HibernationPhase;
 use crate::resources::pod_defaults::PodDefaultsVersion;
 use crate::resources::record::OperatorClusterRecord;
 
 /// Everything that a cluster's next step depends on.
 #[derive(Debug, Clone, Default)]
 pub struct ObservedRaftCluster {
+    /// The time of the observation.
+    pub now: Timestamp,
     /// The StatefulSet, if it exists.
     pub stateful_set: Option<ObservedStatefulSet>,
     /// Pods by node number.
     pub pods: BTreeMap<u32, ObservedKubePod>,
     /// The containers in any of its pods that were killed for lack of memory, the latest first.
     pub oom_kills: Vec<OomKill>,
+    /// Whether the test client, the web UI or a RaftConsumer may have a pod. It is observed only for `spec.hibernate`.
+    pub has_client_pods: bool,
+    /// Whether the archiver has a pod. It is observed only for `spec.hibernate`.
+    pub has_archiver_pod: bool,
     /// PVCs by node number.
     pub claims: BTreeMap<u32, ObservedVolumeClaim>,
     /// The content of the record's ConfigMap; the default content before it exists.
@@ -130,6 +138,22 @@ impl ObservedRaftCluster {
         requested.is_some()
             && ignored.is_some_and(|_| ignored != requested)
             && pod.restarted_at.as_ref() != requested
+    }
+
+    /// The recorded phase of a hibernation; none while the cluster is awake.
+    pub fn hibernation_phase(&self) -> Option<HibernationPhase> {
+        self.record.hibernation.map(|record| record.phase)
+    }
+
+    /// Whether the members stop, or have stopped, for a hibernation.
+    pub fn stops_members(&self) -> bool {
+        self.hibernation_phase() == Some(HibernationPhase::StoppingMembers)
+    }
+
+    /// Whether a hibernation has stopped all pods.
+    pub fn is_hibernated(&self) -> bool {
+        let has_pods = !self.pods.is_empty() || self.has_client_pods || self.has_archiver_pod;
+        self.stops_members() && !has_pods && self.stateful_set.as_ref().is_none_or(|set| set.replicas == 0)
     }
 
     /// The record of fields, if the spec has lost any.

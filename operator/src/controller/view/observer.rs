@@ -105,13 +105,14 @@ impl RaftClusterObserver {
         let set_uid = set
             .as_ref()
             .and_then(|set| set.pointer("/metadata/uid")?.as_str());
+        let now = Timestamp::now();
         let mut observed = ObservedRaftCluster {
+            now,
             stateful_set: set.as_ref().map(ObservedStatefulSet::new),
             last_status: last_status.into(),
             removed_member_restarts: self.removed_member_restarts.clone(),
             ..ObservedRaftCluster::default()
         };
-        let now = Timestamp::now();
         for node in 1..=PODS_MAX {
             self.observe_pod(node, set_uid, now, &mut observed);
             self.observe_claim(node, set_uid, now, &mut observed);

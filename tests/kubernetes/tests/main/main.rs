@@ -26,6 +26,7 @@ mod expiry;
 mod failover;
 mod first_steps;
 mod gitops;
+mod hibernation;
 mod life;
 mod majority;
 mod manifests;
@@ -127,6 +128,7 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(operators::a_single_operator_leaves_a_crashed_machine),
     test!(rollbacks::fields_that_helm_rollback_prunes_stall_their_cluster),
     test!(rollbacks::the_chart_goes_back_to_two_earlier_releases_and_returns),
+    test!(hibernation::a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback),
     test!(rollbacks::a_rollback_only_stops_expiry),
     test!(rollbacks::an_older_crd_opens_no_cluster_of_a_running_operator),
     test!(upgrades::the_second_release_is_upgraded_under_load_operator_first),

@@ -50,7 +50,7 @@ impl DeletedClusterArchiveFixture {
         archive
     }
 
-    fn at(&self, prefix: &str) -> Value {
+    pub(crate) fn at(&self, prefix: &str) -> Value {
         json!({"url": format!("s3://backups/{prefix}"), "endpoint": self.endpoint, "secretName": "s3"})
     }
 

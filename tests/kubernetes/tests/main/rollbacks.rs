@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::rewinds::DeletedClusterArchiveFixture;
 
 /// Version 0.4.0. Its CRD lacks `expire`.
-const PREVIOUS: &str = "30e0d606";
+pub(crate) const PREVIOUS: &str = "30e0d606";
 /// Version 0.3.0.
 const FOURTH: &str = "18241df4";
 /// Version 0.2.0. Its chart lacks `prefixRules`, `erase`, and the CRD of RaftConsumers.
@@ -39,7 +39,7 @@ fn create_secret(installed: &OperatorInstallation) {
     installed.kubectl(&["create", "secret", "generic", "webhook", secret]);
 }
 
-fn skip_without_crd(installed: &OperatorInstallation) {
+pub(crate) fn skip_without_crd(installed: &OperatorInstallation) {
     if !installed.owns_crd() {
         requirements::skip(
             "the definition of RaftClusters was there before, and is not the test's to change",
@@ -61,7 +61,7 @@ fn template(cluster: &RaftClusterHandle<'_>) -> String {
     set.unwrap()["spec"]["template"].to_string()
 }
 
-fn rollback(installed: &OperatorInstallation, revision: &str) -> Result<String, String> {
+pub(crate) fn rollback(installed: &OperatorInstallation, revision: &str) -> Result<String, String> {
     let namespace = installed.namespace();
     try_run(
         "helm",
@@ -70,7 +70,7 @@ fn rollback(installed: &OperatorInstallation, revision: &str) -> Result<String, 
 }
 
 /// Waits until the operator has a single pod, which has that image and holds the Lease.
-fn until_operator(installed: &OperatorInstallation, image: &str) {
+pub(crate) fn until_operator(installed: &OperatorInstallation, image: &str) {
     eventually(&format!("the operator {image}"), || {
         let pods = installed.objects("pods", OPERATOR)?;
         let leases = json!(installed.objects("leases", "")?).to_string();
@@ -235,7 +235,7 @@ pub(crate) fn a_rollback_only_stops_expiry(images: &ImagesUnderTest) {
     until_kept(active, &["order", "late-job"]);
 }
 
-fn append_once(cluster: &RaftClusterHandle<'_>, subject: &str, data: &str) {
+pub(crate) fn append_once(cluster: &RaftClusterHandle<'_>, subject: &str, data: &str) {
     eventually("an append", || {
         cluster.raftctl(
             1,

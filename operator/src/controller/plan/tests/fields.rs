@@ -124,6 +124,22 @@ fn the_loss_of_expire_only_stops_expiry() {
 }
 
 #[test]
+fn the_loss_of_hibernate_halts_nothing() {
+    let mut world = running(&format!("{ALL}\nhibernate: true"));
+    assert!(
+        !world
+            .observed
+            .fields
+            .as_ref()
+            .unwrap()
+            .present
+            .contains_key("hibernate")
+    );
+    observe_spec(&mut world, ALL, 1, false);
+    assert_eq!(lost(&world), "");
+}
+
+#[test]
 fn nothing_but_labels_changes_until_the_fields_return() {
     let mut world = running(SIGNED);
     observe_spec(&mut world, UNSIGNED, 1, false);

@@ -6,6 +6,7 @@ mod feature_level;
 mod fields;
 mod formation;
 mod growth;
+mod hibernation;
 mod history;
 mod labels;
 mod lost_volumes;

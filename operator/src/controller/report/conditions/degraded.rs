@@ -66,7 +66,7 @@ impl ClusterStatusContext<'_> {
             .unwrap_or_else(|| StatusConditionValue::new("Degraded", false, "Fine", "nothing is wrong"))
     }
 
-    fn failed_step(&self) -> Option<StatusConditionValue> {
+    pub(super) fn failed_step(&self) -> Option<StatusConditionValue> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| match failure.growth_rejection() {
             Some(VolumeGrowthRejection::Class) => false,
@@ -90,7 +90,7 @@ impl ClusterStatusContext<'_> {
 
     /// Reports a pod that outlasts its grace period. The StatefulSet replaces a pod only after its kubelet has confirmed the deletion,
     /// which a lost Kubernetes node never does.
-    fn overdue_pod(&self) -> Option<StatusConditionValue> {
+    pub(super) fn overdue_pod(&self) -> Option<StatusConditionValue> {
         let mut pods = self.observed.pods.iter();
         let (node, pod) = pods.find(|(_, pod)| pod.deleting && pod.overdue_seconds >= OVERDUE_SECONDS)?;
         let name = &pod.name;

@@ -10,6 +10,7 @@ mod expiry;
 mod feature_level;
 #[cfg(test)]
 mod finding_tests;
+mod hibernation;
 mod history;
 mod lost;
 mod nearly_full;
@@ -76,7 +77,7 @@ pub struct ClusterStatusContext<'a> {
 
 /// All conditions, in the order of the status.
 pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<StatusConditionValue> {
-    vec![
+    let all = vec![
         context.ready(),
         context.available(),
         context.progressing(),
@@ -97,10 +98,14 @@ pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<StatusConditionValu
         context.volume_nearly_full(),
         context.expiry_pending(),
         context.expiry_held_back(),
+        context.hibernated(),
         context.paused(),
         context.reconciling(),
         context.stalled(),
-    ]
+    ];
+    all.into_iter()
+        .map(|condition| context.during_hibernation(condition))
+        .collect()
 }
 
 impl ClusterStatusContext<'_> {

@@ -1,0 +1,126 @@
+//! Condition Hibernated, and the other conditions of a cluster whose members are stopped on purpose.
+
+use super::{ClusterStatusContext, degraded_by};
+use crate::controller::observe::watches::CANNOT_WATCH;
+use crate::controller::report::condition::{
+    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, HIBERNATED, RECONCILING, RESTORED, STALLED, STATE_DIVERGED,
+    StatusConditionValue,
+};
+use crate::resources::hibernation::HibernationPhase;
+
+const STOPPED: &str = "the members are stopped until spec.hibernate is false";
+
+impl ClusterStatusContext<'_> {
+    pub(super) fn hibernated(&self) -> StatusConditionValue {
+        let spec = &self.desired.cluster.spec;
+        let not_yet =
+            |reason: &str, message: &str| StatusConditionValue::new(HIBERNATED, false, reason, message);
+        let phase = match self.observed.hibernation_phase() {
+            None if spec.hibernates() => {
+                return not_yet("Requested", "no pod is stopped yet: see Progressing and Stalled");
+            }
+            None => return not_yet("Awake", "spec.hibernate is not true"),
+            Some(_) if !spec.hibernates() && !spec.paused => HibernationPhase::Waking,
+            Some(_) if self.observed.is_hibernated() => {
+                return StatusConditionValue::new(HIBERNATED, true, HIBERNATED, STOPPED);
+            }
+            Some(phase) => phase,
+        };
+        not_yet(phase.reason(), phase.awaited())
+    }
+
+    /// Corrects a condition that would take stopped members for a fault, or their silence for health.
+    pub(super) fn during_hibernation(&self, condition: StatusConditionValue) -> StatusConditionValue {
+        let kind = condition.kind;
+        match self.observed.hibernation_phase() {
+            Some(HibernationPhase::StoppingMembers) => self.without_members(condition),
+            Some(phase @ HibernationPhase::Waking) if kind == "QuorumAtRisk" => {
+                StatusConditionValue::unknown(kind, phase.reason(), phase.awaited())
+            }
+            _ => condition,
+        }
+    }
+
+    fn without_members(&self, condition: StatusConditionValue) -> StatusConditionValue {
+        let kind = condition.kind;
+        let unknown = || StatusConditionValue::unknown(kind, HIBERNATED, STOPPED);
+        let untrue = || StatusConditionValue::new(kind, false, HIBERNATED, STOPPED);
+        match kind {
+            "Ready" | "Available" => untrue(),
+            "Degraded" => self.fault_without_members().unwrap_or_else(untrue),
+            ARCHIVE_BEHIND if self.desired.cluster.spec.archive.is_some() => {
+                self.unarchived_operations().unwrap_or_else(unknown)
+            }
+            // The status is the operator's only memory of a divergence.
+            STATE_DIVERGED if condition.is_true != Some(true) => unknown(),
+            "Progressing"
+            | "ReconciliationPaused"
+            | ARCHIVE_BEHIND
+            | CERTIFICATE_EXPIRING
+            | HIBERNATED
+            | RECONCILING
+            | RESTORED
+            | STALLED
+            | STATE_DIVERGED => condition,
+            _ => unknown(),
+        }
+    }
+
+    fn fault_without_members(&self) -> Option<StatusConditionValue> {
+        let problem = self.plan.problem.as_ref();
+        self.watch_failure
+            .map(|message| degraded_by(CANNOT_WATCH, message))
+            .or_else(|| problem.map(|problem| degraded_by(problem.reason, &problem.message)))
+            .or_else(|| self.failed_step())
+            .or_else(|| self.overdue_pod())
+    }
+
+    fn unarchived_operations(&self) -> Option<StatusConditionValue> {
+        let record = self
+            .observed
+            .record
+            .hibernation
+            .filter(|record| !record.is_archived())?;
+        let message = format!(
+            "the members stopped before the archiver had confirmed operation {}, which may be only on their volumes: keep the PVCs, and \
+             set spec.hibernate to false to see why",
+            record.target_index?
+        );
+        Some(StatusConditionValue::new(ARCHIVE_BEHIND, true, "Behind", message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::states;
+    use super::*;
+    use crate::controller::apply::failures::ReconcileFailureTracker;
+    use crate::controller::fixture::RaftClusterFixture;
+
+    fn with_value(world: &RaftClusterFixture, value: Option<bool>) -> Vec<&'static str> {
+        let all = states(world, &ReconcileFailureTracker::default(), None, None);
+        let matching = all.iter().filter(|condition| condition.is_true == value);
+        matching.map(|condition| condition.kind).collect()
+    }
+
+    #[test]
+    fn a_hibernated_cluster_reports_neither_faults_nor_unchecked_health() {
+        let mut world = RaftClusterFixture::hibernated("replicas: 3");
+        assert_eq!(with_value(&world, Some(true)), [HIBERNATED]);
+        assert!(with_value(&world, None).contains(&"ExecutorFailing"));
+        world.observed.has_archiver_pod = true;
+        assert_eq!(with_value(&world, Some(true)), ["Progressing", RECONCILING]);
+        world.observed.has_archiver_pod = false;
+        world.set_spec("replicas: 3");
+        assert_eq!(with_value(&world, Some(true)), ["Progressing", RECONCILING]);
+    }
+
+    #[test]
+    fn an_archive_that_did_not_catch_up_stays_reported() {
+        let mut world = RaftClusterFixture::hibernated("replicas: 3\narchive: {url: 's3://backups'}");
+        world.observed.record.hibernation.as_mut().unwrap().target_index = Some(7);
+        assert_eq!(with_value(&world, Some(true)), [ARCHIVE_BEHIND, HIBERNATED]);
+        world.observed.record.hibernation.as_mut().unwrap().archived_index = Some(7);
+        assert_eq!(with_value(&world, Some(true)), [HIBERNATED]);
+    }
+}
