@@ -33,6 +33,23 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 1h, exp_samples: []}
 
+  # The archiver returns after 30 minutes, one member after 35, and the others never.
+  - name: a cluster hibernates, and wakes slowly
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_operator_cluster_condition{namespace="shop", raftcluster="demo", condition="Hibernated", status="true"}', values: '0x5 1x23 0x20'}
+      - {series: 'up{namespace="shop", raftcluster="demo", container="archive"}', values: '1x3 stale _x25 1x20'}
+      - {series: 'up{namespace="shop", raftcluster="demo", pod="demo-0"}', values: '1x4 0 stale _x28 1x15'}
+      - {series: 'raftlog_node_has_live_leader{namespace="shop", raftcluster="demo", pod="demo-0"}', values: '1x3 0 stale _x29 0x15'}
+      - {series: 'raftlog_node_feature_level{namespace="shop", raftcluster="demo", pod="demo-0"}', values: '1x4 stale _x29 1x15'}
+      - {series: 'raftlog_node_unreachable_members{namespace="shop", raftcluster="demo", pod="demo-0"}', values: '0x3 2 stale'}
+      - {series: 'raftlog_consumer_oldest_pending_age_seconds{namespace="shop", raftcluster="demo", consumer="mail"}', values: '200+60x4 stale'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[40m])', eval_time: 40m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 43m
+        exp_samples: [{labels: '{alertname="RaftNoLeader"}', value: 1}]
+
   - name: a majority is down
     interval: 30s
     input_series:

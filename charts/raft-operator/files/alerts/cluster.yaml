@@ -3,10 +3,12 @@
 groups:
   - name: raft-cluster
     rules:
+      # After a hibernation, pods may wait for Kubernetes nodes. This alert and the next give them the 10 minutes that the operator does.
       - alert: RaftNoLeader
         expr: |
           max by (namespace, raftcluster) (raftlog_node_has_live_leader) == 0
           and max by (namespace, raftcluster) (raftlog_node_feature_level) > 0
+          unless on (namespace, raftcluster) max_over_time(raftlog_operator_cluster_condition{condition="Hibernated", status="true"}[10m]) == 1
         for: 2m
         labels:
           severity: critical
@@ -21,6 +23,7 @@ groups:
         expr: |
           count by (namespace, raftcluster) (up{raftcluster!=""})
           unless count by (namespace, raftcluster) (raftlog_node_has_live_leader)
+          unless on (namespace, raftcluster) max_over_time(raftlog_operator_cluster_condition{condition="Hibernated", status="true"}[10m]) == 1
         for: 3m
         labels:
           severity: critical
