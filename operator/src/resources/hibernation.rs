@@ -49,11 +49,6 @@ impl HibernationPhase {
             Self::Waking => "waits until all pods are ready again",
         }
     }
-
-    /// Whether a missing leader is a fault.
-    pub fn expects_leader(self) -> bool {
-        !matches!(self, Self::StoppingMembers | Self::Waking)
-    }
 }
 
 /// A hibernation, from its request until the pods run again.

@@ -1,5 +1,5 @@
-//! Stops the pods of a cluster in order for `spec.hibernate`, and starts them again. Every wait before the members stop has a limit, so
-//! that a broken cluster can hibernate too.
+//! Stops the pods of a cluster in order for `spec.hibernate`, and starts them again. Once it has begun, every wait before the members
+//! stop has a limit, so that a broken cluster can hibernate too.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ pub(super) fn next(
     raft: &RaftStatusView<'_>,
 ) -> Option<HibernationRecord> {
     let recorded = observed.record.hibernation;
-    if !desired.cluster.spec.hibernates() || obstacle(desired, observed).is_some() {
+    if !desired.cluster.spec.hibernates() || obstacle(desired, observed).is_some() || awaits_rollout(observed)
+    {
         return wake(recorded?, observed, raft);
     }
     let Some(record) = recorded else {
@@ -69,6 +70,22 @@ pub(super) fn obstacle(
             claim.name
         ),
     })
+}
+
+/// Whether a rollout has to end first. All pods wake with one template, which would complete even a rollout that was paused because only
+/// the old pods have the right state.
+fn awaits_rollout(observed: &ObservedRaftCluster) -> bool {
+    let has_begun = observed
+        .hibernation_phase()
+        .is_some_and(|phase| phase != HibernationPhase::Waking);
+    if has_begun || observed.pods.is_empty() {
+        return false;
+    }
+    let (Some(set), Some(good)) = (&observed.stateful_set, &observed.record.good_template) else {
+        return false;
+    };
+    let is_untried = set.revision.as_deref() != pod::revision(good);
+    is_untried || observed.pods.values().any(|pod| pod.revision != set.revision)
 }
 
 fn begin(observed: &ObservedRaftCluster) -> HibernationRecord {

@@ -42,7 +42,6 @@ use super::view::results::{DivergenceCheckLimiter, DivergenceMonitor};
 use crate::crd::RaftCluster;
 use crate::crd::status::{ClusterImages, RaftClusterStatus};
 use crate::resources::fields::SpecFieldPresenceRecord;
-use crate::resources::hibernation::HibernationPhase;
 use crate::resources::names;
 
 /// Changes within this time are reconciled together.
@@ -368,11 +367,7 @@ impl ClusterReconciler {
 
     /// The time for which no leader has been known; 0 before the cluster is formed, and while it hibernates or wakes.
     fn leaderless_seconds(&mut self, has_leader: bool, observed: &ObservedRaftCluster) -> u64 {
-        let expects_leader = observed.is_formed()
-            && observed
-                .hibernation_phase()
-                .is_none_or(HibernationPhase::expects_leader);
-        self.leaderless_since = if has_leader || !expects_leader {
+        self.leaderless_since = if has_leader || !observed.expects_leader() {
             None
         } else {
             self.leaderless_since.or_else(|| Some(Instant::now()))

@@ -607,6 +607,27 @@ async fn the_record_is_replaced_only_at_the_version_that_was_observed() {
     assert_eq!(versions, ["7"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn certificates_are_issued_during_a_hibernation() {
+    let server = server(&json!({"replicas": 3, "tls": {}, "hibernate": true}));
+    let world = super::fixture::RaftClusterFixture::hibernated("replicas: 3");
+    let record = OperatorClusterRecord {
+        hibernation: world.observed.record.hibernation,
+        ..OperatorClusterRecord::default()
+    };
+    let mut stored = record.resource(&world.cluster).body.unwrap();
+    stored["metadata"]["resourceVersion"] = json!("1");
+    stored["metadata"]["ownerReferences"][0]["uid"] = json!("u-2");
+    server.put("configmaps", stored);
+    let controller = ControllerFixture::start(server);
+    controller.writes(status_with("Hibernated", "Hibernated")).await;
+    for name in ["demo-peer-tls", "demo-serving-tls"] {
+        controller
+            .writes(|_, body| body["metadata"]["name"] == name)
+            .await;
+    }
+}
+
 /// Nodes that start without their certificates would begin with plaintext.
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_has_its_certificates_before_its_pods() {

@@ -150,6 +150,13 @@ impl ObservedRaftCluster {
         self.hibernation_phase() == Some(HibernationPhase::StoppingMembers)
     }
 
+    /// Whether a missing leader is a fault.
+    pub fn expects_leader(&self) -> bool {
+        self.is_formed()
+            && !self.stops_members()
+            && self.hibernation_phase() != Some(HibernationPhase::Waking)
+    }
+
     /// Whether a hibernation has stopped all pods.
     pub fn is_hibernated(&self) -> bool {
         let has_pods = !self.pods.is_empty() || self.has_client_pods || self.has_archiver_pod;

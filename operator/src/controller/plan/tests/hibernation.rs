@@ -126,12 +126,40 @@ fn a_cluster_wakes_as_it_was_and_then_follows_its_spec() {
 }
 
 #[test]
-fn waking_ends_if_no_pod_starts() {
+fn a_missing_leader_is_a_fault_only_once_waking_has_failed() {
     let mut world = RaftClusterFixture::hibernated("replicas: 3");
+    world.set_last_voters(1..=3);
+    assert!(!world.observed.expects_leader());
     world.set_spec("replicas: 3");
     after(&mut world, 0);
     assert_eq!(after(&mut world, 599), Some(Waking));
+    assert!(!world.observed.expects_leader());
     assert_eq!(after(&mut world, 1), None);
+    assert!(world.observed.expects_leader());
+}
+
+#[test]
+fn a_rollout_ends_before_any_pod_stops() {
+    let mut world = RaftClusterFixture::formed(3);
+    world.set_spec("replicas: 3\nhibernate: true\nlog: {level: debug}");
+    world.add_stateful_set(3);
+    let new = world.revision();
+    for node in 1..=3 {
+        assert_eq!(after(&mut world, 3_600), None, "{node}");
+        world.pod(node).revision = Some(new.clone());
+    }
+    world.pod(3).ready = false;
+    assert_eq!(after(&mut world, 1), None);
+    world.pod(3).ready = true;
+    world.observed.has_client_pods = true;
+    assert_eq!(after(&mut world, 1), Some(StoppingClients));
+}
+
+#[test]
+fn a_return_to_the_last_working_template_ends_first_too() {
+    let mut world = requested();
+    world.pod(3).revision = Some("newer".into());
+    assert_eq!(after(&mut world, 3_600), None);
 }
 
 #[test]

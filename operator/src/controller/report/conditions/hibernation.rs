@@ -17,7 +17,10 @@ impl ClusterStatusContext<'_> {
             |reason: &str, message: &str| StatusConditionValue::new(HIBERNATED, false, reason, message);
         let phase = match self.observed.hibernation_phase() {
             None if spec.hibernates() => {
-                return not_yet("Requested", "no pod is stopped yet: see Progressing and Stalled");
+                return not_yet(
+                    "Requested",
+                    "no pod stops during a rollout, a pause or the deletion of a PVC: see Progressing and Degraded",
+                );
             }
             None => return not_yet("Awake", "spec.hibernate is not true"),
             Some(_) if !spec.hibernates() && !spec.paused => HibernationPhase::Waking,
