@@ -29,6 +29,25 @@ public final class Append {
     return new Builder();
   }
 
+  private List<Object> values() {
+    return List.of(operations, conditions, idempotencyKey, waitsForExecution);
+  }
+
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof Append append && values().equals(append.values());
+  }
+
+  @Override
+  public int hashCode() {
+    return values().hashCode();
+  }
+
+  @Override
+  public String toString() {
+    return "Append[operations=" + operations + ", unchangedSince=" + conditions + "]";
+  }
+
   /** Builds an {@link Append}. */
   public static final class Builder {
     private static final Pattern KEY = Pattern.compile("[ -~]{1,256}");

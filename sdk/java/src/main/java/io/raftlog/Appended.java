@@ -1,5 +1,6 @@
 package io.raftlog;
 
+import java.nio.ByteBuffer;
 import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
@@ -28,5 +29,26 @@ public record Appended(long firstIndex, Instant time, List<Optional<byte[]>> res
 
   private static Optional<byte[]> toResult(Json json) {
     return json.isNull() ? Optional.empty() : Optional.of(json.bytes("result"));
+  }
+
+  private List<Object> values() {
+    return List.of(
+        firstIndex, time, results.stream().map(result -> result.map(ByteBuffer::wrap)).toList());
+  }
+
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof Appended appended && values().equals(appended.values());
+  }
+
+  @Override
+  public int hashCode() {
+    return values().hashCode();
+  }
+
+  /** Omits the results, which may be personal. */
+  @Override
+  public String toString() {
+    return "Appended[firstIndex=" + firstIndex + ", time=" + time + "]";
   }
 }

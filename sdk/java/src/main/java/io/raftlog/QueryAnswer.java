@@ -38,4 +38,10 @@ public record QueryAnswer(byte[] result, long index) {
   public int hashCode() {
     return Objects.hash(Arrays.hashCode(result), index);
   }
+
+  /** Omits the result, which may be personal. */
+  @Override
+  public String toString() {
+    return "QueryAnswer[index=" + index + ", " + result.length + " bytes]";
+  }
 }

@@ -61,6 +61,27 @@ public final class Selection {
         .query("stale", isStale ? true : null);
   }
 
+  private List<Object> values() {
+    return List.of(
+        subjects, prefixes, start, to, isStale, skipsExpired, expiredThrough, expiryChecksum);
+  }
+
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof Selection selection && values().equals(selection.values());
+  }
+
+  @Override
+  public int hashCode() {
+    return values().hashCode();
+  }
+
+  @Override
+  public String toString() {
+    return "Selection[subjects=%s, prefixes=%s, start=%s, to=%s]"
+        .formatted(subjects, prefixes, start, to);
+  }
+
   /** Builds a {@link Selection}. */
   public static final class Builder {
     private final List<String> subjects = new ArrayList<>();

@@ -1,0 +1,113 @@
+package io.raftlog;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+import org.junit.jupiter.api.Test;
+
+/** The rules of appends, reads and schedules that need no cluster. */
+class CallRulesTest {
+  private static final NewOperation PAID = NewOperation.of("orders/1", "secret");
+
+  @Test
+  void anOperationKeepsItsOwnData() {
+    byte[] buffer = {1};
+    var operation = NewOperation.of("a", buffer);
+    buffer[0] = 2;
+    operation.data()[0] = 3;
+    assertArrayEquals(new byte[] {1}, operation.data());
+  }
+
+  @Test
+  void valuesCompareTheirBytesAndDoNotPrintThem() {
+    List<Function<byte[], Object>> constructors =
+        List.of(
+            data -> NewOperation.of("a", data),
+            data -> Append.builder().add(NewOperation.of("a", data)).build(),
+            data -> new Operation(1, Instant.EPOCH, "a", Map.of(), "", data, false, false),
+            data -> new Appended(1, Instant.EPOCH, List.of(Optional.of(data), Optional.empty())),
+            data -> new QueryAnswer(data, 1));
+    for (var constructor : constructors) {
+      Object value = constructor.apply(new byte[] {1});
+      Object same = constructor.apply(new byte[] {1});
+      Object other = constructor.apply(new byte[] {2});
+      assertEquals(value, same);
+      assertEquals(value.hashCode(), same.hashCode());
+      assertNotEquals(value, other);
+      assertEquals(value.toString(), other.toString());
+    }
+  }
+
+  @Test
+  void theStricterOfTwoConditionsHolds() {
+    assertEquals(
+        Map.of("a", 3L),
+        Append.builder().unchangedSince("a", 3).unchangedSince("a", 7).build().conditions);
+  }
+
+  @Test
+  void aKeyHasToFitIntoAHeader() {
+    for (String key : List.of("", "ü", "a\n", "a".repeat(257))) {
+      assertThrows(IllegalArgumentException.class, () -> Append.builder().idempotencyKey(key));
+    }
+  }
+
+  @Test
+  void anEmptyFilterDoesNotSelectEverything() {
+    assertThrows(IllegalArgumentException.class, Selection.builder().subjects()::build);
+    assertEquals(Selection.prefix("a"), Selection.builder().subjects().prefixes("a").build());
+    assertNotEquals(Selection.prefix("a"), Selection.subject("a"));
+  }
+
+  @Test
+  void theTimeOfAScheduleIsNeverEarlier() {
+    assertEquals(
+        NewOperation.of("$schedule/orders/1#n", "{\"after_micros\":2}\nsecret"),
+        PAID.scheduled("n", Duration.ofNanos(1_001)));
+    assertEquals(PAID.scheduled("n", Instant.EPOCH), PAID.scheduled("n", Instant.MIN));
+    assertTrue(
+        Schedules.toMicros(Duration.ofSeconds(Long.MAX_VALUE)) > TimeUnit.DAYS.toMicros(36_500));
+  }
+
+  @Test
+  void theNameOfAScheduleCannotSelectAnotherSubject() {
+    assertNotEquals(
+        NewOperation.scheduleCancellation("a#b", "c"),
+        NewOperation.scheduleCancellation("a", "b#c"));
+  }
+
+  @Test
+  void skippingBeginsOnceAndOnlyOnRequest() {
+    assertFalse(new ExpiryTracker(Selection.all()).beginSkipping());
+    var expiry = new ExpiryTracker(Selection.builder().skipExpired().build());
+    assertTrue(expiry.beginSkipping());
+    assertFalse(expiry.beginSkipping());
+  }
+
+  @Test
+  void eventsAreTheSameWhereverAPieceEnds() {
+    byte[] stream = "id: 1\ndata: ü:€\n\n: why\r\nevent: reconnect\r\n\r\nid: 2\n".getBytes(UTF_8);
+    for (int cut = 0; cut <= stream.length; cut++) {
+      var parser = new EventParser();
+      var events = new ArrayList<>(parser.feed(Arrays.copyOf(stream, cut)));
+      events.addAll(parser.feed(Arrays.copyOfRange(stream, cut, stream.length)));
+      assertEquals(
+          List.of(Map.of("id", "1", "data", "ü:€"), Map.of("", "why", "event", "reconnect")),
+          events);
+    }
+  }
+}
