@@ -236,6 +236,7 @@ public final class RaftlogClient implements AutoCloseable {
     private Path caFile;
     private Path certificateFile;
     private Path keyFile;
+    private Path tokenFile;
     private SSLContext sslContext;
     private Supplier<String> tokens;
     private TracePropagator propagator;
@@ -286,13 +287,14 @@ public final class RaftlogClient implements AutoCloseable {
      */
     public Builder token(Supplier<String> supplier) {
       tokens = requireNonNull(supplier, "supplier");
+      tokenFile = null;
       return this;
     }
 
     /** Sends the token in this file, which is read for each request. */
     public Builder tokenFile(Path file) {
-      requireNonNull(file, "file");
-      return token(() -> TlsFiles.read(file));
+      tokenFile = requireNonNull(file, "file");
+      return this;
     }
 
     /**
@@ -307,14 +309,14 @@ public final class RaftlogClient implements AutoCloseable {
     /**
      * Returns the client, which connects at its first call.
      *
-     * @throws IllegalArgumentException if an address or a PEM file is invalid, or options conflict
+     * @throws IllegalArgumentException if an address or a file is invalid, or options conflict
      */
     public RaftlogClient build() {
       boolean hasFiles = caFile != null || keyFile != null;
       if (hasFiles && sslContext != null) {
         throw new IllegalArgumentException("give either sslContext or PEM files, not both");
       }
-      boolean needsTls = hasFiles || sslContext != null || tokens != null;
+      boolean needsTls = hasFiles || sslContext != null || tokens != null || tokenFile != null;
       List<String> urls = Addresses.parse(addresses, needsTls ? "https" : "http");
       if (needsTls && urls.stream().anyMatch(url -> url.startsWith("http:"))) {
         throw new IllegalArgumentException(
@@ -322,8 +324,10 @@ public final class RaftlogClient implements AutoCloseable {
       }
       SSLContext fixed = sslContext;
       Supplier<SSLContext> tls =
-          hasFiles ? new TlsFiles(caFile, certificateFile, keyFile, logger) : () -> fixed;
-      var cluster = new Cluster(urls, timeout, logger, new Transport(tls, tokens));
+          hasFiles ? new TlsFiles(caFile, certificateFile, keyFile).follow(logger) : () -> fixed;
+      Supplier<String> token =
+          tokenFile == null ? tokens : CredentialFiles.ofToken(tokenFile, logger);
+      var cluster = new Cluster(urls, timeout, logger, new Transport(tls, token));
       return new RaftlogClient(cluster, new Traces(propagator));
     }
   }

@@ -1,18 +1,14 @@
 package io.raftlog;
 
-import static java.nio.charset.StandardCharsets.ISO_8859_1;
-
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.cert.Certificate;
-import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import javax.net.ssl.KeyManager;
@@ -21,86 +17,22 @@ import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
 
-/** Supplies the TLS context of PEM files, and a new one once they have changed and are usable. */
-final class TlsFiles implements Supplier<SSLContext> {
-  private static final Duration CHECK_INTERVAL = Duration.ofSeconds(1);
-
-  private record Contents(String authorities, String chain, String key) {}
-
-  private final Path caFile;
-  private final Path certificateFile;
-  private final Path keyFile;
-  private final System.Logger logger;
-  private final ReentrantLock lock = new ReentrantLock();
-  private SSLContext context;
-  private Contents loaded;
-  private Deadline nextCheck = Deadline.after(CHECK_INTERVAL);
-  private boolean hasWarned;
-
-  /** Files that are not needed are null. */
-  TlsFiles(Path caFile, Path certificateFile, Path keyFile, System.Logger logger) {
-    this.caFile = caFile;
-    this.certificateFile = certificateFile;
-    this.keyFile = keyFile;
-    this.logger = logger;
-    load();
+/** The PEM files of a client. Files that it does not need are null. */
+record TlsFiles(Path caFile, Path certificateFile, Path keyFile) {
+  Supplier<SSLContext> follow(System.Logger logger) {
+    List<Path> files =
+        Stream.of(caFile, certificateFile, keyFile).filter(Objects::nonNull).toList();
+    return new CredentialFiles<>(files, this::toContext, logger);
   }
 
-  @Override
-  public SSLContext get() {
-    lock.lock();
+  private SSLContext toContext(Map<Path, String> texts) {
     try {
-      if (nextCheck.hasPassed()) {
-        reload();
-      }
+      SSLContext context = SSLContext.getInstance("TLS");
+      context.init(
+          keyFile == null ? null : identity(texts), caFile == null ? null : trust(texts), null);
       return context;
-    } finally {
-      lock.unlock();
-    }
-  }
-
-  void reload() {
-    nextCheck = Deadline.after(CHECK_INTERVAL);
-    try {
-      load();
-      hasWarned = false;
-    } catch (IllegalArgumentException error) {
-      if (!hasWarned) {
-        logger.log(
-            System.Logger.Level.WARNING,
-            error.getMessage() + "; the client keeps the previous certificates");
-      }
-      hasWarned = true;
-    }
-  }
-
-  private void load() {
-    var contents = new Contents(read(caFile), read(certificateFile), read(keyFile));
-    if (contents.equals(loaded)) {
-      return;
-    }
-    try {
-      SSLContext fresh = SSLContext.getInstance("TLS");
-      fresh.init(
-          keyFile == null ? null : identity(contents),
-          caFile == null ? null : trust(contents),
-          null);
-      context = fresh;
-      loaded = contents;
     } catch (GeneralSecurityException | IOException error) {
-      List<Path> files =
-          Stream.of(caFile, certificateFile, keyFile).filter(Objects::nonNull).toList();
-      throw new IllegalArgumentException(
-          "cannot use the TLS files " + files + ": " + error.getMessage(), error);
-    }
-  }
-
-  static String read(Path file) {
-    try {
-      return file == null ? "" : Files.readString(file, ISO_8859_1);
-    } catch (IOException error) {
-      throw new IllegalArgumentException(
-          "cannot read " + file + ": check its path and permissions", error);
+      throw new IllegalArgumentException(error.getMessage(), error);
     }
   }
 
@@ -110,10 +42,10 @@ final class TlsFiles implements Supplier<SSLContext> {
     return store;
   }
 
-  private static TrustManager[] trust(Contents contents)
+  private TrustManager[] trust(Map<Path, String> texts)
       throws GeneralSecurityException, IOException {
     KeyStore store = emptyStore();
-    for (Certificate authority : Pem.certificates(contents.authorities())) {
+    for (Certificate authority : Pem.certificates(texts.get(caFile))) {
       store.setCertificateEntry("ca" + store.size(), authority);
     }
     var factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
@@ -121,10 +53,10 @@ final class TlsFiles implements Supplier<SSLContext> {
     return factory.getTrustManagers();
   }
 
-  private static KeyManager[] identity(Contents contents)
+  private KeyManager[] identity(Map<Path, String> texts)
       throws GeneralSecurityException, IOException {
-    List<Certificate> chain = Pem.certificates(contents.chain());
-    PrivateKey key = Pem.privateKey(contents.key(), chain.get(0).getPublicKey());
+    List<Certificate> chain = Pem.certificates(texts.get(certificateFile));
+    PrivateKey key = Pem.privateKey(texts.get(keyFile), chain.get(0).getPublicKey());
     var noPassword = new char[0];
     KeyStore store = emptyStore();
     store.setKeyEntry("client", key, noPassword, chain.toArray(Certificate[]::new));

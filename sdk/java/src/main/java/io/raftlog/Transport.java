@@ -78,17 +78,20 @@ final class Transport implements AutoCloseable {
     if (tokens == null) {
       return Optional.empty();
     }
-    String token;
     try {
-      token = Objects.toString(tokens.get(), "").strip();
+      return Optional.of(checkToken(tokens.get()));
     } catch (RuntimeException error) {
       throw new Failure("there is no usable token: " + error, "", Map.of(), error);
     }
-    // The JDK's error would quote the token.
+  }
+
+  /** The JDK's error about an invalid header would quote the token. */
+  static String checkToken(String text) {
+    String token = Objects.toString(text, "").strip();
     if (!TOKEN.matcher(token).matches()) {
-      throw new Failure("there is no usable token: it is empty, or has invalid characters", "");
+      throw new IllegalArgumentException("the token is empty, or has invalid characters");
     }
-    return Optional.of(token);
+    return token;
   }
 
   void send(HttpRequest request, HttpResponse.BodyHandler<Void> handler)

@@ -1,0 +1,137 @@
+package io.raftlog;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** The traps of the JDK's client, with a socket in the place of a node. */
+@Timeout(value = 300, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class TransportTest {
+  private static final NewOperation PAID = NewOperation.of("orders/1", "paid");
+  private static final String UNFINISHED = "HTTP/1.1 200 OK\r\ncontent-length: 999\r\n\r\n";
+
+  private final ExecutorService caller = Executors.newSingleThreadExecutor();
+  private final Set<Thread> earlierThreads = Thread.getAllStackTraces().keySet();
+  private ServerSocket node;
+  private RaftlogClient client;
+
+  @BeforeEach
+  void start() throws IOException {
+    node = new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"));
+    client =
+        RaftlogClient.builder("127.0.0.1:" + node.getLocalPort())
+            .timeout(Duration.ofHours(1))
+            .build();
+  }
+
+  @AfterEach
+  void leavesNoThread() throws IOException, InterruptedException {
+    client.close();
+    caller.shutdownNow();
+    node.close();
+    for (Thread thread : Thread.getAllStackTraces().keySet()) {
+      if (!earlierThreads.contains(thread) && thread.getName().matches("(raftlog|HttpClient)-.*")) {
+        thread.join();
+      }
+    }
+  }
+
+  /** Responds to the first request that gets as far as this text. */
+  private Socket respond(String awaited, String response) throws IOException {
+    while (true) {
+      Socket socket = node.accept();
+      var request = new StringBuilder();
+      for (int next; (next = socket.getInputStream().read()) >= 0; ) {
+        request.append((char) next);
+        if (request.indexOf(awaited) >= 0) {
+          socket.getOutputStream().write(response.getBytes(UTF_8));
+          return socket;
+        }
+      }
+      socket.close();
+    }
+  }
+
+  private static void awaitEnd(Socket socket) {
+    try (socket) {
+      socket.getInputStream().readAllBytes();
+    } catch (IOException reset) {
+      // The client has closed the connection with unread bytes.
+    }
+  }
+
+  private AppendException failedAppend() {
+    return assertThrows(AppendException.class, () -> client.append(PAID));
+  }
+
+  @Test
+  void aBodyThatStallsIsLeftAndACloseEndsTheCall() throws Exception {
+    var call = caller.submit(this::failedAppend);
+    awaitEnd(respond("paid", UNFINISHED));
+    Socket second = respond("paid", "");
+    client.close();
+    assertEquals("ABORTED", call.get().reason());
+    assertEquals(AppendException.Outcome.UNKNOWN, call.get().outcome());
+    awaitEnd(second);
+  }
+
+  @Test
+  void anInterruptEndsTheCallAndStaysSet() throws Exception {
+    var call = caller.submit(() -> List.of(failedAppend().outcome(), Thread.interrupted()));
+    Socket socket = respond("paid", UNFINISHED);
+    caller.shutdownNow();
+    assertEquals(List.of(AppendException.Outcome.UNKNOWN, true), call.get());
+    awaitEnd(socket);
+  }
+
+  @Test
+  void aCloseEndsIdleConnections() throws Exception {
+    Exchange exchange =
+        client.cluster.transport().start(client.cluster.address(), Request.get("read", "/"));
+    Socket socket = respond("\r\n\r\n", "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n");
+    assertEquals(401, exchange.readAll(Deadline.after(Cluster.FOREVER)).status());
+    client.close();
+    awaitEnd(socket);
+  }
+
+  @Test
+  void anotherThreadClosesAWatchWithItsConnection() throws Exception {
+    Watch watch = client.watch(Selection.all());
+    var loop = caller.submit(() -> watch.stream().count());
+    Socket socket = respond("\r\n\r\n", UNFINISHED);
+    watch.close();
+    assertEquals(0, loop.get());
+    awaitEnd(socket);
+  }
+
+  @Test
+  void anInvalidTokenIsNeitherSentNorQuoted() {
+    try (var other =
+        RaftlogClient.builder("127.0.0.1:" + node.getLocalPort())
+            .token(() -> "secret\nx")
+            .build()) {
+      Request request = Request.post("append", "/").json(Map.of());
+      Exchange exchange = other.cluster.transport().start(other.cluster.address(), request);
+      Failure failure = assertThrows(Failure.class, () -> exchange.read(Cluster.FOREVER));
+      exchange.close();
+      assertFalse(failure.getMessage().contains("secret"));
+      assertFalse(exchange.mayHaveArrived());
+    }
+  }
+}
