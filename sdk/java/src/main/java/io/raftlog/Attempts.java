@@ -20,6 +20,9 @@ class Attempts {
   /** One of the attempts may have taken effect. */
   boolean isUncertain;
 
+  /** The same holds without the latest attempt. */
+  boolean wasUncertainBefore;
+
   /** By address, the end of its Retry-After. */
   private final Map<String, Deadline> heldUntil;
 

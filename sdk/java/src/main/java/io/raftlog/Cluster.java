@@ -94,6 +94,10 @@ final class Cluster {
     return callRaw(request, limit, decode.compose(Response::json), attempts);
   }
 
+  long featureLevel() {
+    return call(Request.get("get the status", "/v1/status"), json -> json.number("feature_level"));
+  }
+
   /** Repeats a request until a node serves or rejects it. The decoder may fail an attempt. */
   <T> T callRaw(Request request, Duration limit, Function<Response, T> decode, Attempts attempts) {
     try {
@@ -118,7 +122,7 @@ final class Cluster {
     Deadline deadline = Deadline.after(total);
     Deadline lastStart = Deadline.after(total.minus(reserve));
     // A burst of appends must not hold back the extension of a lease.
-    Semaphore turn = request.isAboutConsumers() ? new Semaphore(1) : slots;
+    Semaphore turn = request.isOfWorker() ? new Semaphore(1) : slots;
     Duration attemptLimit = FIRST_ATTEMPT_LIMIT;
     Duration delay = attempts.heldFor();
     while (delay.compareTo(lastStart.left()) < 0) {
@@ -174,12 +178,11 @@ final class Cluster {
     } catch (Json.MalformedException error) {
       throw Failure.ofMalformed(address, error);
     } catch (Failure failure) {
-      exchange.close();
-      failure.isUncertain &= exchange.mayHaveArrived();
       isUncertain = failure.isUncertain;
       throw failure;
     } finally {
       exchange.close();
+      attempts.wasUncertainBefore = attempts.isUncertain;
       attempts.isUncertain |= isUncertain && exchange.mayHaveArrived();
     }
   }

@@ -38,6 +38,16 @@ public final class ConsumerSettings {
   }
 
   @Override
+  public boolean equals(Object other) {
+    return other instanceof ConsumerSettings settings && fields.equals(settings.fields);
+  }
+
+  @Override
+  public int hashCode() {
+    return fields.hashCode();
+  }
+
+  @Override
   public String toString() {
     return "ConsumerSettings" + new TreeMap<>(fields);
   }

@@ -35,6 +35,16 @@ public final class ConsumerStart {
   }
 
   @Override
+  public boolean equals(Object other) {
+    return other instanceof ConsumerStart start && json.equals(start.json);
+  }
+
+  @Override
+  public int hashCode() {
+    return json.hashCode();
+  }
+
+  @Override
   public String toString() {
     return json.toString();
   }

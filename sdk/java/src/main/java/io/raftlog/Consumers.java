@@ -57,9 +57,18 @@ public final class Consumers {
     return found.stream().map(SubjectProgress::new).toList();
   }
 
-  /** Deletes a consumer, which ends its workers. */
+  /** Deletes a consumer, which ends its workers, or fails with {@code NO_SUCH_CONSUMER}. */
   public void delete(String name) {
-    cluster.call(Request.delete("delete consumer " + name, path(name)), json -> json);
+    Request request = Request.delete("delete consumer " + name, path(name));
+    var attempts = new Attempts(cluster);
+    try {
+      cluster.call(request, cluster.timeout(), json -> json, attempts);
+    } catch (RaftlogException rejection) {
+      // An attempt without a response may have deleted it.
+      if (!rejection.reason().equals("NO_SUCH_CONSUMER") || !attempts.wasUncertainBefore) {
+        throw rejection;
+      }
+    }
   }
 
   /** Sets a new start, and forgets all queues and leases. */
@@ -187,8 +196,7 @@ public final class Consumers {
       throw rejection;
     }
     try {
-      return cluster.call(
-          Request.get("get the status", "/v1/status"), json -> json.number("feature_level"));
+      return cluster.featureLevel();
     } catch (RaftlogException unknown) {
       rejection.addSuppressed(unknown);
       throw rejection;

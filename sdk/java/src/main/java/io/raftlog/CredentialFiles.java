@@ -33,7 +33,7 @@ final class CredentialFiles<T> implements Supplier<T> {
 
   static Supplier<String> ofToken(Path file, System.Logger logger) {
     return new CredentialFiles<>(
-        List.of(file), texts -> Transport.checkToken(texts.get(file)), logger);
+        List.of(file), texts -> TokenSource.checkToken(texts.get(file)), logger);
   }
 
   @Override

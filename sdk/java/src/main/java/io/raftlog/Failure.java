@@ -44,7 +44,7 @@ final class Failure extends RaftlogException {
   }
 
   Failure(String message, String reason, Map<String, String> details, Throwable cause) {
-    super(message.replaceAll("\\p{Cc}", " "), reason, details, cause);
+    super(message, reason, details, cause);
   }
 
   /** Returns the failure that a problem document, or the lack of one, stands for. */

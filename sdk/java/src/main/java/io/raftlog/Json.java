@@ -127,10 +127,6 @@ final class Json {
     return !get(name).isNull();
   }
 
-  boolean hasKey(String name) {
-    return value instanceof Map<?, ?> fields && fields.containsKey(name);
-  }
-
   private <T> T as(Class<T> type, String name) {
     if (!type.isInstance(value)) {
       throw new MalformedException(name + " is missing or has another type");

@@ -214,15 +214,16 @@ public final class RaftlogClient implements AutoCloseable {
     if (isView) {
       return;
     }
-    workers.forEach(Worker::stop);
-    if (workers.stream().anyMatch(Worker::isInHandler)) {
+    List<Worker> stopping = List.copyOf(workers);
+    stopping.forEach(Worker::stop);
+    if (stopping.stream().anyMatch(Worker::isInHandler)) {
       // The caller's own outcome still needs the connections.
       CompletableFuture<?>[] ends =
-          workers.stream().map(Worker::termination).toArray(CompletableFuture<?>[]::new);
+          stopping.stream().map(Worker::termination).toArray(CompletableFuture<?>[]::new);
       CompletableFuture.allOf(ends).whenComplete((nothing, failure) -> cluster.transport().close());
       return;
     }
-    workers.forEach(Worker::close);
+    Worker.awaitEnds(stopping);
     cluster.transport().close();
   }
 

@@ -19,7 +19,7 @@ public class RaftlogException extends RuntimeException {
   }
 
   RaftlogException(String message, String reason, Map<String, String> details, Throwable cause) {
-    super(message, cause);
+    super(message.replaceAll("\\p{Cc}", " "), cause);
     this.reason = requireNonNull(reason, "reason");
     this.details = new TreeMap<>(details);
   }

@@ -23,6 +23,8 @@ record Request(
     Map<String, String> headers,
     byte[] body,
     Duration waiting) {
+  private static final String WORKER_HEADER = "Raftlog-Worker";
+
   private Request(String action, String method, String path) {
     this(action, method, path, Map.of(), new byte[0], Duration.ZERO);
   }
@@ -88,5 +90,13 @@ record Request(
 
   boolean isAboutConsumers() {
     return target.startsWith("/v1/consumers");
+  }
+
+  Request ofWorker(WorkerName name) {
+    return header(WORKER_HEADER, name.text());
+  }
+
+  boolean isOfWorker() {
+    return headers.containsKey(WORKER_HEADER);
   }
 }

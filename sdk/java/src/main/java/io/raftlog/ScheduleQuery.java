@@ -24,6 +24,21 @@ public final class ScheduleQuery {
     return new ScheduleQuery(next);
   }
 
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof ScheduleQuery query && parameters.equals(query.parameters);
+  }
+
+  @Override
+  public int hashCode() {
+    return parameters.hashCode();
+  }
+
+  @Override
+  public String toString() {
+    return "ScheduleQuery" + parameters;
+  }
+
   /** Builds a {@link ScheduleQuery}, with at most one of a subject and a prefix. */
   public static final class Builder {
     private final Map<String, Object> parameters = new TreeMap<>();

@@ -22,6 +22,21 @@ public final class SubjectQuery {
     return next.after(last).to(searchedThrough).build();
   }
 
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof SubjectQuery query && parameters.equals(query.parameters);
+  }
+
+  @Override
+  public int hashCode() {
+    return parameters.hashCode();
+  }
+
+  @Override
+  public String toString() {
+    return "SubjectQuery" + parameters;
+  }
+
   /** Builds a {@link SubjectQuery}. */
   public static final class Builder {
     private final Map<String, Object> parameters = new TreeMap<>();

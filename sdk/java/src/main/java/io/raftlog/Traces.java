@@ -91,8 +91,7 @@ final class Traces {
   private static long featureLevel(Cluster cluster) {
     Cluster brief = cluster.withTimeout(cluster.timeout().dividedBy(LEVEL_TIMEOUT_DIVISOR));
     try {
-      return brief.call(
-          Request.get("get the status", "/v1/status"), status -> status.number("feature_level", 0));
+      return brief.featureLevel();
     } catch (RaftlogException error) {
       return 0;
     }

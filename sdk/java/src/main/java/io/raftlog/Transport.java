@@ -4,8 +4,6 @@ import java.io.IOException;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
-import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -16,19 +14,17 @@ import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
-import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 
 /** Owns the threads, connections and credentials of a client. */
 final class Transport implements AutoCloseable {
-  private static final Pattern TOKEN = Pattern.compile("[!-~]+");
   private static final Duration THREAD_IDLE_MAX = Duration.ofSeconds(30);
 
   /** Calls that meet the same silence replace the connections only once. */
   private static final Duration POOL_AGE_MIN = Duration.ofSeconds(2);
 
   private final Supplier<SSLContext> tls;
-  private final Supplier<String> tokens;
+  private final TokenSource tokens;
   private final ExecutorService senders = newThreads("raftlog-request");
   private final Set<Exchange> running = ConcurrentHashMap.newKeySet();
   private final CountDownLatch closed = new CountDownLatch(1);
@@ -39,7 +35,7 @@ final class Transport implements AutoCloseable {
   /** The supplier of tokens may be null, and that of TLS may return null. */
   Transport(Supplier<SSLContext> tls, Supplier<String> tokens) {
     this.tls = tls;
-    this.tokens = tokens;
+    this.tokens = tokens == null ? null : new TokenSource(tokens);
     // The JDK loads its classes for TLS now, which would take the time of the first call.
     acquirePool().release();
   }
@@ -74,24 +70,8 @@ final class Transport implements AutoCloseable {
     return exchange;
   }
 
-  Optional<String> token() {
-    if (tokens == null) {
-      return Optional.empty();
-    }
-    try {
-      return Optional.of(checkToken(tokens.get()));
-    } catch (RuntimeException error) {
-      throw new Failure("there is no usable token: " + error, "", Map.of(), error);
-    }
-  }
-
-  /** The JDK's error about an invalid header would quote the token. */
-  static String checkToken(String text) {
-    String token = Objects.toString(text, "").strip();
-    if (!TOKEN.matcher(token).matches()) {
-      throw new IllegalArgumentException("the token is empty, or has invalid characters");
-    }
-    return token;
+  Optional<String> token() throws InterruptedException {
+    return tokens == null ? Optional.empty() : Optional.of(tokens.get());
   }
 
   void send(HttpRequest request, HttpResponse.BodyHandler<Void> handler)

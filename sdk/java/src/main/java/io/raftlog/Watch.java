@@ -8,7 +8,7 @@ import java.util.NoSuchElementException;
 import java.util.Optional;
 import java.util.Spliterator;
 import java.util.Spliterators;
-import java.util.function.Function;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import java.util.stream.StreamSupport;
@@ -24,6 +24,9 @@ import java.util.stream.StreamSupport;
 public final class Watch implements Iterable<Operation>, AutoCloseable {
   private final WatchFeed feed;
   private volatile String resumeToken;
+
+  /** The iterator whose {@code hasNext} has promised the next step, even after a close. */
+  private Iterator<?> promiser;
 
   Watch(Cluster cluster, Selection selection, String resumeToken) {
     if (!resumeToken.matches("[!-~]*")) {
@@ -95,6 +98,7 @@ public final class Watch implements Iterable<Operation>, AutoCloseable {
 
   private Optional<Operation> take() {
     WatchFeed.Step step = feed.steps.remove();
+    promiser = null;
     resumeToken = step.resumeToken();
     return step.operation();
   }
@@ -107,22 +111,21 @@ public final class Watch implements Iterable<Operation>, AutoCloseable {
     return new Batch(operations, resumeToken, feed.expiry.through, feed.expiry.checksum);
   }
 
-  private static final class WaitingIterator<T> implements Iterator<T> {
-    private final Function<Deadline, Boolean> await;
+  private final class WaitingIterator<T> implements Iterator<T> {
+    private final Predicate<Deadline> await;
     private final Supplier<T> take;
 
-    /** An item that {@code hasNext} has promised is returned even after a close. */
-    private boolean isPromised;
-
-    WaitingIterator(Function<Deadline, Boolean> await, Supplier<T> take) {
+    WaitingIterator(Predicate<Deadline> await, Supplier<T> take) {
       this.await = await;
       this.take = take;
     }
 
     @Override
     public boolean hasNext() {
-      isPromised = isPromised || await.apply(Deadline.after(Cluster.FOREVER));
-      return isPromised;
+      if (promiser != this && await.test(Deadline.after(Cluster.FOREVER))) {
+        promiser = this;
+      }
+      return promiser == this;
     }
 
     @Override
@@ -130,7 +133,6 @@ public final class Watch implements Iterable<Operation>, AutoCloseable {
       if (!hasNext()) {
         throw new NoSuchElementException("the watch has ended");
       }
-      isPromised = false;
       return take.get();
     }
   }

@@ -1,6 +1,7 @@
 package io.raftlog;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
@@ -69,17 +70,24 @@ public final class Worker implements AutoCloseable {
   @Override
   public void close() {
     stop();
-    if (isInHandler()) {
-      return;
+    if (!isInHandler()) {
+      awaitEnds(List.of(this));
     }
+  }
+
+  /** One interrupt during the wait ends it for all these workers. */
+  static void awaitEnds(List<Worker> workers) {
     // An earlier interrupt is a common reason to close, and must not cost the acknowledgements.
     boolean isInterrupted = Thread.interrupted();
-    try {
-      runtime.ended.get();
-    } catch (InterruptedException impatient) {
-      isInterrupted = true;
-    } catch (ExecutionException logged) {
-      // The worker has reported its failure.
+    for (Worker worker : workers) {
+      try {
+        worker.runtime.ended.get();
+      } catch (InterruptedException impatient) {
+        isInterrupted = true;
+        break;
+      } catch (ExecutionException logged) {
+        // The worker has reported its failure.
+      }
     }
     if (isInterrupted) {
       Thread.currentThread().interrupt();
@@ -180,21 +188,17 @@ public final class Worker implements AutoCloseable {
       WorkerRuntime runtime =
           new WorkerRuntime(cluster, declaration, core, handler, Optional.ofNullable(executor));
       Worker worker = new Worker(runtime);
-      runtime.start();
+      // The first handler may already close the client, which has to know this worker.
       running.add(worker);
       runtime.ended.whenComplete((nothing, failure) -> running.remove(worker));
+      runtime.start();
       try {
         awaitSuccess(
             runtime.started.completeOnTimeout(
                 null, TimeUnit.MILLISECONDS.convert(cluster.timeout()), TimeUnit.MILLISECONDS));
       } catch (InterruptedException interrupt) {
         worker.stop();
-        Thread.currentThread().interrupt();
-        throw new RaftlogException(
-            "cannot start a worker of consumer "
-                + declaration.name()
-                + ": the thread was interrupted",
-            "ABORTED");
+        throw Cluster.interrupted("start a worker of consumer " + declaration.name(), interrupt);
       }
       return worker;
     }

@@ -3,12 +3,8 @@ package io.raftlog;
 import io.raftlog.WorkerCore.PullAttempt;
 import io.raftlog.WorkerEffect.Acknowledgement;
 import io.raftlog.WorkerEffect.PullKind;
-import java.net.InetAddress;
-import java.net.UnknownHostException;
-import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.HashMap;
-import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -25,11 +21,6 @@ import java.util.function.Supplier;
  * thread is interrupted.
  */
 final class WorkerRequests {
-  private static final String NAME_HEADER = "Raftlog-Worker";
-
-  /** With the random part, this fills the 64 bytes of a name. */
-  private static final int HOST_LENGTH_MAX = 47;
-
   /** Many gateways end a request after 15 seconds. */
   private static final Duration PULL_WAIT = Duration.ofSeconds(10);
 
@@ -45,7 +36,7 @@ final class WorkerRequests {
   private final ConsumerDeclaration declaration;
   private final SharedWorkerCore core;
   private final WorkerLog log;
-  private final String workerName = newWorkerName();
+  private final WorkerName workerName = WorkerName.random();
 
   /** By address, the end of its Retry-After. That may be later than the end of a call. */
   private final Map<String, Deadline> heldUntil = new ConcurrentHashMap<>();
@@ -62,29 +53,11 @@ final class WorkerRequests {
     this.log = log;
   }
 
-  private static String newWorkerName() {
-    String host =
-        Optional.ofNullable(System.getenv("HOSTNAME"))
-            .orElseGet(WorkerRequests::lookUpHost)
-            .replaceAll("[^!-~]", "_");
-    return host.substring(0, Math.min(host.length(), HOST_LENGTH_MAX))
-        + "-"
-        + HexFormat.of().toHexDigits(new SecureRandom().nextLong());
-  }
-
-  private static String lookUpHost() {
-    try {
-      return InetAddress.getLocalHost().getHostName();
-    } catch (UnknownHostException unknown) {
-      return "worker";
-    }
-  }
-
   ConsumerStatus declare() {
     Function<Request, ConsumerStatus> call =
         request ->
             cluster.call(
-                request.header(NAME_HEADER, workerName),
+                request.ofWorker(workerName),
                 cluster.timeout(),
                 ConsumerStatus::new,
                 new Attempts(cluster, heldUntil));
@@ -273,7 +246,7 @@ final class WorkerRequests {
   }
 
   private Request request(String verb, String subpath) {
-    return Consumers.command(verb, declaration.name(), subpath).header(NAME_HEADER, workerName);
+    return Consumers.command(verb, declaration.name(), subpath).ofWorker(workerName);
   }
 
   private <T> T outlastOutages(Supplier<T> call, Set<String> alsoFinal) {

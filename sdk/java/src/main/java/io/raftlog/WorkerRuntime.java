@@ -8,6 +8,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 
@@ -62,7 +63,12 @@ final class WorkerRuntime {
   }
 
   void start() {
-    newThread(this::run, "leases").start();
+    try {
+      newThread(this::run, "leases").start();
+    } catch (OutOfMemoryError noThread) {
+      fail(noThread);
+      finish();
+    }
   }
 
   void stop() {
@@ -151,6 +157,10 @@ final class WorkerRuntime {
 
   private void submit(long number) {
     try {
+      // After a shutdown, CallerRunsPolicy and the policies that discard drop each task in silence.
+      if (executor instanceof ThreadPoolExecutor threads && threads.isShutdown()) {
+        throw new RejectedExecutionException();
+      }
       executor.execute(() -> handlers.runTask(number));
     } catch (RejectedExecutionException rejection) {
       if (executor instanceof ExecutorService service && service.isShutdown()) {

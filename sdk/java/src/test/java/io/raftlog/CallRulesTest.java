@@ -110,4 +110,26 @@ class CallRulesTest {
           events);
     }
   }
+
+  @Test
+  void queriesAndSettingsCompareTheirContent() {
+    List<Function<Integer, Object>> constructors =
+        List.of(
+            number -> SubjectQuery.builder().limit(number).build(),
+            number -> ScheduleQuery.builder().limit(number).build(),
+            ConsumerStart::index,
+            number -> ConsumerSettings.builder(ConsumerStart.index(number)).build());
+    for (var constructor : constructors) {
+      assertEquals(constructor.apply(1), constructor.apply(1));
+      assertEquals(constructor.apply(1).hashCode(), constructor.apply(1).hashCode());
+      assertNotEquals(constructor.apply(1), constructor.apply(2));
+    }
+  }
+
+  @Test
+  void onlyAWorkerPassesTheLimitOfConcurrentCalls() {
+    Request request = Consumers.command("pause", "mailer", "/pause");
+    assertFalse(request.isOfWorker());
+    assertTrue(request.ofWorker(new WorkerName("a")).isOfWorker());
+  }
 }

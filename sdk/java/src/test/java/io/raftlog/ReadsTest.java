@@ -2,6 +2,7 @@ package io.raftlog;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -85,5 +86,16 @@ class ReadsTest {
     assertEquals(
         new QueryAnswer(data, appended.firstIndex()),
         client.query(Long.toString(appended.firstIndex())));
+  }
+
+  @Test
+  void anIteratorDoesNotPromiseAnOperationThatAPollHasTaken() {
+    long index = append("mixed");
+    try (Watch watch = client.watch(Selection.builder().subjects("mixed").to(index).build())) {
+      Iterator<Operation> operations = watch.iterator();
+      assertTrue(operations.hasNext());
+      assertEquals(index, watch.poll(PATIENCE).orElseThrow().index());
+      assertFalse(operations.hasNext());
+    }
   }
 }

@@ -13,8 +13,11 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -133,5 +136,56 @@ class TransportTest {
       assertFalse(failure.getMessage().contains("secret"));
       assertFalse(exchange.mayHaveArrived());
     }
+  }
+
+  @Test
+  void aDeletionWhoseResponseIsLostSucceeds() throws Exception {
+    var call = caller.submit(() -> client.consumers().delete("mailer"));
+    respond("\r\n\r\n", "").close();
+    rejectAll("NO_SUCH_CONSUMER");
+    call.get();
+  }
+
+  private void rejectAll(String reason) {
+    String response = "HTTP/1.1 404 No\r\nconnection: close\r\n\r\n{\"reason\":\"" + reason + "\"}";
+    new Thread(
+            () -> {
+              while (!node.isClosed()) {
+                try {
+                  respond("\r\n\r\n", response).close();
+                } catch (IOException closed) {
+                  // The client has left this attempt, or the test has ended.
+                }
+              }
+            })
+        .start();
+  }
+
+  @Test
+  void anErrorIsOneLine() {
+    rejectAll("INVALID_REQUEST");
+    var error = assertThrows(RaftlogException.class, () -> client.consumers().get("a\nb"));
+    assertEquals(1, error.getMessage().lines().count());
+  }
+
+  @Test
+  void aHangingTokenSupplierKeepsOnlySoManyThreads() throws Exception {
+    var entered = new Semaphore(0);
+    var token = new CompletableFuture<String>();
+    var source =
+        new TokenSource(
+            () -> {
+              entered.release();
+              return token.join();
+            });
+    for (int count = 0; count < TokenSource.CONCURRENT_CALLS_MAX; count++) {
+      new Thread(new FutureTask<>(source::get)).start();
+    }
+    entered.acquire(TokenSource.CONCURRENT_CALLS_MAX);
+    var further = new Thread(new FutureTask<>(source::get));
+    further.start();
+    WaitingThreads.interruptAndJoin(further, Semaphore.class);
+    token.complete("token");
+    assertEquals(0, entered.availablePermits());
   }
 }

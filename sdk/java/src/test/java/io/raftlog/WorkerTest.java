@@ -24,12 +24,10 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.LongStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.api.extension.RegisterExtension;
 
 /** Tests the parts of a worker that the shared scenarios do not have. */
 @Timeout(300)
-@EnabledIfEnvironmentVariable(named = "RAFTCTL", matches = ".+")
 class WorkerTest {
   @RegisterExtension static final DevServer SERVER = new DevServer();
 
@@ -167,5 +165,59 @@ class WorkerTest {
         .await();
     assertEquals(List.of(), consumers.queues("last"));
     own.cluster.transport().awaitClose(Cluster.FOREVER);
+  }
+
+  @Test
+  void aPoolThatDropsTasksAfterItsShutdownEndsTheWorker() {
+    var pool = new ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS, new SynchronousQueue<>());
+    pool.setRejectedExecutionHandler(new ThreadPoolExecutor.CallerRunsPolicy());
+    pool.shutdown();
+    client.append(NewOperation.of("silent/a", "x"));
+    assertThrows(
+        IllegalStateException.class,
+        () -> worker("silent", delivery -> {}).executor(pool).start().await());
+  }
+
+  @Test
+  void oneInterruptEndsTheWaitForAllWorkers() throws Exception {
+    var began = new CountDownLatch(2);
+    var release = new CompletableFuture<Void>();
+    DeliveryHandler stuck =
+        delivery -> {
+          began.countDown();
+          release.join();
+        };
+    client.append(NewOperation.of("stuck", "x"));
+    RaftlogClient own = RaftlogClient.create(SERVER.address());
+    var settings = ConsumerSettings.builder(ConsumerStart.first()).subjects("stuck").build();
+    own.worker("stuck1", settings, stuck).start();
+    own.worker("stuck2", settings, stuck).start();
+    began.await();
+    var closer = new Thread(own::close);
+    closer.start();
+    WaitingThreads.interruptAndJoin(closer, CompletableFuture.class);
+    assertTrue(own.cluster.isClosed());
+    release.complete(null);
+  }
+
+  @Test
+  void theClientKnowsAWorkerBeforeItRuns() {
+    @SuppressWarnings("serial")
+    Set<Worker> running =
+        new HashSet<>() {
+          @Override
+          public boolean add(Worker worker) {
+            for (Thread thread : Thread.getAllStackTraces().keySet()) {
+              assertFalse(thread.getName().startsWith("raftlog-early-"));
+            }
+            return super.add(worker);
+          }
+        };
+    var settings = ConsumerSettings.builder(ConsumerStart.first()).subjects("early").build();
+    var declaration = new ConsumerDeclaration("early", settings.fields);
+    try (Worker worker =
+        new Worker.Builder(client.cluster, running, declaration, delivery -> {}).start()) {
+      assertEquals(Set.of(worker), running);
+    }
   }
 }
