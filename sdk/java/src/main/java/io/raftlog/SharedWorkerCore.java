@@ -1,8 +1,8 @@
 package io.raftlog;
 
 import java.util.List;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
@@ -18,7 +18,7 @@ final class SharedWorkerCore {
   private static final long TICK_MILLISECONDS = 50;
 
   private final Lock lock = new ReentrantLock();
-  private final Condition changed = lock.newCondition();
+  private final Semaphore changes = new Semaphore(0);
   private final WorkerCore core;
 
   SharedWorkerCore(WorkerCore core) {
@@ -27,7 +27,7 @@ final class SharedWorkerCore {
 
   /** Makes a call whose effects can wait for the next tick. */
   <T> T get(BiFunction<WorkerCore, ClockReading, T> call) {
-    lock.lock();
+    acquireLock();
     try {
       return call.apply(core, ClockReading.now());
     } finally {
@@ -37,7 +37,7 @@ final class SharedWorkerCore {
 
   /** Records an event that has no effect of its own. */
   void updateQuietly(Consumer<WorkerCore> event) {
-    lock.lock();
+    acquireLock();
     try {
       event.accept(core);
     } finally {
@@ -46,31 +46,53 @@ final class SharedWorkerCore {
   }
 
   void update(BiConsumer<WorkerCore, ClockReading> event) {
-    lock.lock();
+    acquireLock();
     try {
       event.accept(core, ClockReading.now());
-      changed.signal();
+      changes.release();
     } finally {
       lock.unlock();
     }
   }
 
   List<WorkerEffect> awaitEffects() {
-    lock.lock();
-    try {
-      while (true) {
+    while (true) {
+      changes.drainPermits();
+      boolean isIdle;
+      acquireLock();
+      try {
         List<WorkerEffect> effects = core.poll(ClockReading.now());
         if (!effects.isEmpty()) {
           return effects;
         }
-        try {
-          changed.await(core.isIdle() ? Long.MAX_VALUE : TICK_MILLISECONDS, TimeUnit.MILLISECONDS);
-        } catch (InterruptedException stop) {
-          core.stop(ClockReading.now());
-        }
+        isIdle = core.isIdle();
+      } finally {
+        lock.unlock();
       }
-    } finally {
-      lock.unlock();
+      try {
+        changes.tryAcquire(isIdle ? Long.MAX_VALUE : TICK_MILLISECONDS, TimeUnit.MILLISECONDS);
+      } catch (InterruptedException stop) {
+        update(WorkerCore::stop);
+      }
+    }
+  }
+
+  /**
+   * While handlers occupy all carriers, a virtual thread in the lock's queue blocks all behind it,
+   * and so the extensions. A new attempt passes that queue.
+   */
+  private void acquireLock() {
+    boolean isInterrupted = false;
+    boolean isLocked = false;
+    while (!isLocked) {
+      try {
+        isLocked = lock.tryLock(TICK_MILLISECONDS, TimeUnit.MILLISECONDS);
+      } catch (InterruptedException deferred) {
+        isInterrupted = true;
+      }
+    }
+    if (isInterrupted) {
+      Thread.currentThread().interrupt();
     }
   }
 }
