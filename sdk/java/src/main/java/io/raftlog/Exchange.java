@@ -113,6 +113,11 @@ final class Exchange implements AutoCloseable {
     return head;
   }
 
+  /** Returns whether {@link #read} need not wait. */
+  boolean isReadable() {
+    return !signals.isEmpty();
+  }
+
   boolean hasEnded() {
     return hasEnded;
   }

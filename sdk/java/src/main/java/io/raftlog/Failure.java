@@ -32,6 +32,14 @@ final class Failure extends RaftlogException {
   private static final Map<Integer, String> DENIALS =
       Map.of(401, "UNAUTHENTICATED", 403, "FORBIDDEN");
 
+  /** A node rejects such a request without a problem document. */
+  private static final Map<String, String> HEAD_TOO_LONG =
+      Map.of(
+          "reason",
+          "INVALID_REQUEST",
+          "detail",
+          "the URL and headers are too long: use fewer subjects and prefixes, or a shorter token");
+
   /** A wrong header of a proxy must not stop a worker for days. */
   private static final Duration RETRY_AFTER_MAX = Duration.ofMinutes(5);
 
@@ -53,7 +61,7 @@ final class Failure extends RaftlogException {
     try {
       problem = Json.parse(body).asTexts();
     } catch (Json.MalformedException fromProxy) {
-      problem = Map.of();
+      problem = status == 414 || status == 431 ? HEAD_TOO_LONG : Map.of();
     }
     String reason = problem.getOrDefault("reason", DENIALS.getOrDefault(status, ""));
     String detail = problem.getOrDefault("detail", "status " + status);

@@ -36,7 +36,7 @@ public final class NewOperation {
 
   /** Returns an operation with this text in UTF-8. */
   public static NewOperation of(String subject, String text) {
-    return new NewOperation(subject, text.getBytes(UTF_8), Map.of());
+    return new NewOperation(subject, Utf8.requireEncodable(text).getBytes(UTF_8), Map.of());
   }
 
   /** Returns an operation that cancels a schedule, atomically with the rest of its append. */

@@ -120,7 +120,7 @@ public final class RaftlogClient implements AutoCloseable {
 
   /** Like {@link #query(byte[])}, with text in UTF-8. */
   public QueryAnswer query(String query) {
-    return query(query.getBytes(UTF_8));
+    return query(Utf8.requireEncodable(query).getBytes(UTF_8));
   }
 
   /**
@@ -313,6 +313,12 @@ public final class RaftlogClient implements AutoCloseable {
      * @throws IllegalArgumentException if an address or a file is invalid, or options conflict
      */
     public RaftlogClient build() {
+      // An automatic module cannot require it. With a descriptor, DevServer could not reach JUnit
+      // on the class path, where Maven puts it.
+      if (ModuleLayer.boot().findModule("java.net.http").isEmpty()) {
+        throw new IllegalStateException(
+            "the JDK's HTTP client is missing: add `requires java.net.http;` to module-info.java");
+      }
       boolean hasFiles = caFile != null || keyFile != null;
       if (hasFiles && sslContext != null) {
         throw new IllegalArgumentException("give either sslContext or PEM files, not both");

@@ -46,7 +46,7 @@ record Request(
   }
 
   static String encode(String text) {
-    return URLEncoder.encode(text, UTF_8).replace("+", "%20");
+    return URLEncoder.encode(Utf8.requireEncodable(text), UTF_8).replace("+", "%20");
   }
 
   /** Omits a parameter that is null, and repeats one that is a collection. */

@@ -8,6 +8,7 @@ import java.util.NoSuchElementException;
 import java.util.Optional;
 import java.util.Spliterator;
 import java.util.Spliterators;
+import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
@@ -43,12 +44,26 @@ public final class Watch implements Iterable<Operation>, AutoCloseable {
     return new WaitingIterator<>(this::awaitOperation, () -> take().orElseThrow());
   }
 
+  /** Never splits, because a parallel stream would hold operations back until it has 1,024. */
+  @Override
+  public Spliterator<Operation> spliterator() {
+    var operations = Spliterators.spliteratorUnknownSize(iterator(), Spliterator.ORDERED);
+    return new Spliterators.AbstractSpliterator<>(Long.MAX_VALUE, Spliterator.ORDERED) {
+      @Override
+      public boolean tryAdvance(Consumer<? super Operation> action) {
+        return operations.tryAdvance(action);
+      }
+
+      @Override
+      public Spliterator<Operation> trySplit() {
+        return null;
+      }
+    };
+  }
+
   /** Returns the operations as a stream. Closing it closes the watch. */
   public Stream<Operation> stream() {
-    return StreamSupport.stream(
-            Spliterators.spliteratorUnknownSize(iterator(), Spliterator.ORDERED),
-            /* parallel= */ false)
-        .onClose(this::close);
+    return StreamSupport.stream(spliterator(), /* parallel= */ false).onClose(this::close);
   }
 
   /**

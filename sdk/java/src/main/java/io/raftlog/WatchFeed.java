@@ -72,7 +72,8 @@ final class WatchFeed {
           break;
         }
         advance(deadline);
-        mayContinue = !deadline.hasPassed();
+        // Heartbeats would pile up before a caller that polls seldom and without waiting.
+        mayContinue = !deadline.hasPassed() || (exchange != null && exchange.isReadable());
       }
       return false;
     } catch (InterruptedException error) {

@@ -132,4 +132,20 @@ class CallRulesTest {
     assertFalse(request.isOfWorker());
     assertTrue(request.ofWorker(new WorkerName("a")).isOfWorker());
   }
+
+  @Test
+  void halfASurrogatePairDoesNotBecomeAQuestionMark() {
+    String whole = Character.toString(0x1F600);
+    String half = whole.substring(0, 1);
+    assertEquals("%F0%9F%98%80", Request.encode(whole));
+    assertThrows(IllegalArgumentException.class, () -> Selection.subject(half).toRequest("read"));
+    assertThrows(IllegalArgumentException.class, () -> NewOperation.of("a", half));
+  }
+
+  @Test
+  void aFilterThatIsTooLongForAUrlHasAReason() {
+    Failure failure = Failure.ofProblem("node", 431, "");
+    assertEquals("INVALID_REQUEST", failure.reason());
+    assertTrue(failure.getMessage().contains("fewer subjects"));
+  }
 }

@@ -3,6 +3,7 @@ package io.raftlog;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
@@ -28,6 +29,8 @@ import org.junit.jupiter.api.Timeout;
 class TransportTest {
   private static final NewOperation PAID = NewOperation.of("orders/1", "paid");
   private static final String UNFINISHED = "HTTP/1.1 200 OK\r\ncontent-length: 999\r\n\r\n";
+  private static final String EVENT =
+      "id: 7\ndata: {\"index\":7,\"time\":\"2026-01-31T12:00:00Z\",\"data\":\"paid\"}\n\n";
 
   private final ExecutorService caller = Executors.newSingleThreadExecutor();
   private final Set<Thread> earlierThreads = Thread.getAllStackTraces().keySet();
@@ -187,5 +190,26 @@ class TransportTest {
     WaitingThreads.interruptAndJoin(further, Semaphore.class);
     token.complete("token");
     assertEquals(0, entered.availablePermits());
+  }
+
+  @Test
+  void aPollThatDoesNotWaitPassesAllHeartbeatsThatHaveArrived() throws Exception {
+    Watch watch = client.watch(Selection.all());
+    assertFalse(watch.poll(Duration.ZERO).isPresent());
+    // The JDK reads 16 KiB at a time.
+    String body = ":\n\n".repeat(7_000) + EVENT;
+    String head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: " + body.length();
+    awaitEnd(respond("\r\n\r\n", head + "\r\n\r\n" + body));
+    assertEquals(7, watch.poll(Duration.ZERO).orElseThrow().index());
+  }
+
+  @Test
+  void aWatchIsNotSplitForAParallelStream() throws Exception {
+    Watch watch = client.watch(Selection.builder().to(7).build());
+    assertFalse(watch.poll(Duration.ZERO).isPresent());
+    Socket socket = respond("\r\n\r\n", UNFINISHED + EVENT);
+    assertNull(watch.stream().parallel().spliterator().trySplit());
+    assertEquals(7, watch.stream().parallel().findFirst().orElseThrow().index());
+    awaitEnd(socket);
   }
 }
