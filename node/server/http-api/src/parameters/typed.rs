@@ -233,7 +233,7 @@ impl ApiParameter<DelayApiParameter> {
         self.parsed(
             query,
             DurationJson::parse,
-            "a duration such as 500ms, 90s, 1h30m or 7d",
+            "a duration with a unit, such as 500ms, 90s, 1h30m or 7d",
         )
     }
 }
