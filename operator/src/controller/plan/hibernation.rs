@@ -81,7 +81,10 @@ fn awaits_rollout(observed: &ObservedRaftCluster) -> bool {
     if has_begun || observed.pods.is_empty() {
         return false;
     }
-    let (Some(set), Some(good)) = (&observed.stateful_set, &observed.record.good_template) else {
+    let Some(set) = &observed.stateful_set else {
+        return false;
+    };
+    let Some(good) = &observed.record.good_template else {
         return false;
     };
     let is_untried = set.revision.as_deref() != pod::revision(good);
