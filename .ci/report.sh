@@ -36,10 +36,10 @@ run_step() { # NAME
   {
     time (
       set -eE
-      # A process that the step leaves behind can keep tee from ending.
-      # shellcheck disable=SC2034
-      step_shell=$BASHPID
-      trap 'if ((BASHPID == step_shell)); then echo "FAIL: $name"; fi' ERR
+      # A process that the step leaves behind can keep tee from ending. The values are expanded now, because the trap runs in the function
+      # that failed, which may have its own variables.
+      # shellcheck disable=SC2064
+      trap "if ((BASHPID == $BASHPID)); then echo FAIL: ${name@Q}; fi" ERR
       "step_${name%%:*}" "${name#*:}"
     ) 2>&1 | tee "$log"
     status=${PIPESTATUS[0]}

@@ -92,7 +92,7 @@ class Run(unittest.TestCase):
 
     def test_a_part_is_stopped_at_the_time_limit(self):
         # The part has two seconds, however long the start has taken.
-        script = """set -e; for name in report cluster schedule; do . .ci/$name.sh; done
+        script = """set -eu; shared=missing; for name in report cluster schedule; do . .ci/$name.sh; done
             mkdir -p $logs
             fail() { echo "$1"; return 1; }
             run_once() { run_step check; }
@@ -111,6 +111,7 @@ class Run(unittest.TestCase):
             ("CHECK=echo MARGIN=0", 1, "check hangs"),
             ("CHECK='echo test a ... FAILED'", 1, "had a failure"),
             ("CHECK=false", 1, "had a failure"),
+            ("CHECK='local name; false'", 1, "had a failure"),
         ]:
             output = self.shell(f"{variables}; {script}", code)
             self.assertIn("the cluster stops", output)
