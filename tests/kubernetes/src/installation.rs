@@ -32,7 +32,7 @@ impl OperatorInstallation {
         Self::install(test, images, KubeClusterPermit::shared())
     }
 
-    /// Installs the operator while no other test runs, for tests that break or cordon Kubernetes nodes, measure times, or
+    /// Installs the operator while no other test runs, for tests that break or cordon Kubernetes nodes, depend on timing, or
     /// change the CRD.
     ///
     /// # Panics

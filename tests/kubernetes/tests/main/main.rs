@@ -1,5 +1,5 @@
 //! Tests on a real Kubernetes cluster. They wait most of the time, so several run at the same time, each in its own
-//! namespace. Tests that break Kubernetes nodes, measure, or change the CRD of `RaftCluster` run alone: see [`OperatorInstallation`].
+//! namespace. Tests that break Kubernetes nodes, depend on timing, or change the CRD of `RaftCluster` run alone: see [`OperatorInstallation`].
 //!
 //! [`OperatorInstallation`]: kubernetes_tests::installation::OperatorInstallation
 
@@ -64,7 +64,6 @@ macro_rules! test {
 const TESTS: &[KubernetesTestCase] = &[
     test!(first_steps::the_sample_cluster_prints_the_documented_log_lines),
     test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
-    test!(state_machines::queries_are_answered_through_a_good_upgrade_and_broken_ones),
     test!(state_machines::a_rollout_that_drops_stored_values_waits_for_the_annotation),
     test!(chunks::a_history_larger_than_its_volumes_survives_replacements_recoveries_and_a_restore),
     test!(erasure::a_secret_leaves_all_volumes_and_the_archive_under_load),
@@ -115,6 +114,7 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(advice::a_drain_is_told_from_a_loss),
     test!(consumers::two_teams_get_everything_through_an_outage_and_a_crash),
     test!(consumers::a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing),
+    test!(state_machines::queries_are_answered_through_a_good_upgrade_and_broken_ones),
     test!(life::a_cluster_is_scaled_and_repaired_under_load),
     test!(operators::a_standby_operator_takes_over_within_twenty_seconds),
     test!(life::a_cluster_is_restarted_and_paused_under_load),

@@ -37,7 +37,8 @@ impl Drop for StopLoadGuard<'_> {
 
 pub(crate) fn queries_are_answered_through_a_good_upgrade_and_broken_ones(images: &ImagesUnderTest) {
     let image = requirements::image("ledger", images.ledger.as_deref());
-    let installed = OperatorInstallation::new("machines", images);
+    // No query may fail, and only the expected pods may restart. Beside other tests, pods lack the CPU time to answer their probes.
+    let installed = OperatorInstallation::exclusive("machines", images);
     let mut spec = small_spec(3);
     spec["replicator"] = version(image, "first_version", "pass");
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
@@ -84,7 +85,12 @@ fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
     let apply = |version: &Value| cluster.patch(&json!({ "replicator": version }));
     // It listens later than the operator used to wait.
     let good = version(image, "good_version", "time.sleep(12)");
+    let first_pods = cluster.pod_uids();
     apply(&good);
+    // Each restart waits for that delay, so each gets a time limit of its own.
+    for left in [2, 1, 0] {
+        until_kept_at_most(cluster, &first_pods, left);
+    }
     eventually("the good version to count as working", || {
         let record = cluster.installation().object("configmap", "demo-record")?;
         let is_recorded = record["data"].to_string().contains("good_version");
@@ -101,21 +107,12 @@ fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
         (other_results, "StateDiverged"),
     ] {
         let before = cluster.pod_uids();
-        let kept = || {
-            cluster
-                .pod_uids()
-                .iter()
-                .filter(|uid| before.contains(uid))
-                .count()
-        };
         apply(&version(image, "broken_version", statement));
-        eventually("the first pod to restart", || {
-            (kept() < 3).then_some(()).ok_or_else(String::new)
-        });
+        until_kept_at_most(cluster, &before, 2);
         cluster.until(condition, true);
         let since = Instant::now();
         eventually("the rollout to stay at the first pod", || {
-            assert_eq!(kept(), 2, "{condition}");
+            assert_eq!(kept(cluster, &before), 2, "{condition}");
             (since.elapsed() >= HELD_FOR)
                 .then_some(())
                 .ok_or_else(String::new)
@@ -128,8 +125,22 @@ fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
         apply(&good);
         cluster.until(condition, false);
         cluster.until_ready(3);
-        assert_eq!(kept(), 2, "only the broken pod returns");
+        assert_eq!(kept(cluster, &before), 2, "only the broken pod returns");
     }
+}
+
+/// The number of pods that still have one of these UIDs.
+fn kept(cluster: &RaftClusterHandle<'_>, before: &[String]) -> usize {
+    let now = cluster.pod_uids();
+    now.iter().filter(|uid| before.contains(uid)).count()
+}
+
+fn until_kept_at_most(cluster: &RaftClusterHandle<'_>, before: &[String], left: usize) {
+    eventually(&format!("all but {left} pods to restart"), || {
+        (kept(cluster, before) <= left)
+            .then_some(())
+            .ok_or_else(|| format!("{:?}", cluster.condition("Progressing")))
+    });
 }
 
 /// A page of the node's HTTP port.
@@ -210,13 +221,6 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
     cluster.until_ready(3);
 
     let before = cluster.pod_uids();
-    let kept = || {
-        cluster
-            .pod_uids()
-            .iter()
-            .filter(|uid| before.contains(uid))
-            .count()
-    };
     let misreads = "Seats.from_json = lambda _, stored: {name: {**seat, 'customer': seat.get('guest', 'nobody')} \
                     for name, seat in stored.items()}";
     cluster.patch(&json!({"replicator": version(image, "misreading_version", misreads)}));
@@ -224,7 +228,7 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
     cluster.until_reason("StateDiverged", true, "ValuesDropped");
     let since = Instant::now();
     eventually("the rollout to stay at the first pod", || {
-        assert_eq!(kept(), 2);
+        assert_eq!(kept(&cluster, &before), 2);
         (since.elapsed() >= HELD_FOR)
             .then_some(())
             .ok_or_else(String::new)
@@ -236,9 +240,7 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
     installed.kubectl(&command.split(' ').collect::<Vec<_>>());
     cluster.until("StateDiverged", false);
     for left in [1, 0] {
-        eventually("the next pod to restart", || {
-            (kept() <= left).then_some(()).ok_or_else(String::new)
-        });
+        until_kept_at_most(&cluster, &before, left);
     }
     cluster.until_ready(3);
     let response = cluster.raftctl(
