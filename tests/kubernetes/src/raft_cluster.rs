@@ -270,6 +270,22 @@ impl<'a> RaftClusterHandle<'a> {
         pods.iter().filter_map(uid).collect()
     }
 
+    /// The number of its pods that still have one of these UIDs.
+    pub fn kept_pods(&self, before: &[String]) -> usize {
+        let now = self.pod_uids();
+        now.iter().filter(|uid| before.contains(uid)).count()
+    }
+
+    /// Waits until at most `left` of its pods still have one of these UIDs.
+    pub fn until_kept_at_most(&self, before: &[String], left: usize) {
+        eventually(&format!("all but {left} pods to restart"), || {
+            let kept = self.kept_pods(before);
+            (kept <= left)
+                .then_some(())
+                .ok_or_else(|| format!("{kept} pods are left"))
+        });
+    }
+
     /// Deletes the PVC and the pod of a node, and waits until a new member votes in its place.
     pub fn replace_member(&self, node: u32) {
         let pod = self.pod(node);

@@ -202,11 +202,7 @@ pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_noth
         until_all_subjects_go_on(&team);
         let members = cluster.pod_uids();
         installed.kubectl(&["rollout", "restart", "statefulset/events"]);
-        eventually("other members", || {
-            let pods = cluster.pod_uids();
-            let left = members.iter().filter(|uid| pods.contains(uid)).count();
-            (left == 0).then_some(()).ok_or(format!("{left} pods are left"))
-        });
+        cluster.until_kept_at_most(&members, 0);
         cluster.until_ready(3);
         let selector = "--selector=app.kubernetes.io/component=consumer";
         for worker in team.kubectl(&["get", "pods", selector, "--output=name"]).lines() {

@@ -141,15 +141,7 @@ impl ClusterLifecycleFixture<'_> {
         self.step("restarted by kubectl rollout restart", || {
             let installed = self.cluster.installation();
             installed.kubectl(&["rollout", "restart", "statefulset/demo"]);
-            eventually("other pods", || {
-                let left = before
-                    .iter()
-                    .filter(|uid| self.cluster.pod_uids().contains(uid))
-                    .count();
-                (left == 0)
-                    .then_some(())
-                    .ok_or_else(|| format!("{left} pods are left"))
-            });
+            self.cluster.until_kept_at_most(&before, 0);
         });
     }
 

@@ -89,7 +89,7 @@ fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
     apply(&good);
     // Each restart waits for that delay, so each gets a time limit of its own.
     for left in [2, 1, 0] {
-        until_kept_at_most(cluster, &first_pods, left);
+        cluster.until_kept_at_most(&first_pods, left);
     }
     eventually("the good version to count as working", || {
         let record = cluster.installation().object("configmap", "demo-record")?;
@@ -108,11 +108,11 @@ fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
     ] {
         let before = cluster.pod_uids();
         apply(&version(image, "broken_version", statement));
-        until_kept_at_most(cluster, &before, 2);
+        cluster.until_kept_at_most(&before, 2);
         cluster.until(condition, true);
         let since = Instant::now();
         eventually("the rollout to stay at the first pod", || {
-            assert_eq!(kept(cluster, &before), 2, "{condition}");
+            assert_eq!(cluster.kept_pods(&before), 2, "{condition}");
             (since.elapsed() >= HELD_FOR)
                 .then_some(())
                 .ok_or_else(String::new)
@@ -125,22 +125,8 @@ fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
         apply(&good);
         cluster.until(condition, false);
         cluster.until_ready(3);
-        assert_eq!(kept(cluster, &before), 2, "only the broken pod returns");
+        assert_eq!(cluster.kept_pods(&before), 2, "only the broken pod returns");
     }
-}
-
-/// The number of pods that still have one of these UIDs.
-fn kept(cluster: &RaftClusterHandle<'_>, before: &[String]) -> usize {
-    let now = cluster.pod_uids();
-    now.iter().filter(|uid| before.contains(uid)).count()
-}
-
-fn until_kept_at_most(cluster: &RaftClusterHandle<'_>, before: &[String], left: usize) {
-    eventually(&format!("all but {left} pods to restart"), || {
-        (kept(cluster, before) <= left)
-            .then_some(())
-            .ok_or_else(|| format!("{:?}", cluster.condition("Progressing")))
-    });
 }
 
 /// A page of the node's HTTP port.
@@ -228,7 +214,7 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
     cluster.until_reason("StateDiverged", true, "ValuesDropped");
     let since = Instant::now();
     eventually("the rollout to stay at the first pod", || {
-        assert_eq!(kept(&cluster, &before), 2);
+        assert_eq!(cluster.kept_pods(&before), 2);
         (since.elapsed() >= HELD_FOR)
             .then_some(())
             .ok_or_else(String::new)
@@ -240,7 +226,7 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
     installed.kubectl(&command.split(' ').collect::<Vec<_>>());
     cluster.until("StateDiverged", false);
     for left in [1, 0] {
-        until_kept_at_most(&cluster, &before, left);
+        cluster.until_kept_at_most(&before, left);
     }
     cluster.until_ready(3);
     let response = cluster.raftctl(
