@@ -20,6 +20,7 @@ step_external() { # GROUP
   if [[ $1 == java ]]; then
     find_new_jdk
     sdk/java/lint
+    tests/release/jar
   fi
   RAFT_TEST_GROUP=$1 run_tests cargo test -p processes -p documentation --test main --test manual -- --include-ignored "$few_at_a_time"
 }
