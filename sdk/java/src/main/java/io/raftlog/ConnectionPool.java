@@ -1,7 +1,12 @@
 package io.raftlog;
 
+import java.io.IOException;
 import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.util.Arrays;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.regex.Matcher;
@@ -30,6 +35,29 @@ final class ConnectionPool {
       builder.sslContext(tls);
     }
     http = builder.build();
+  }
+
+  /**
+   * After a response that is not HTTP, the JDK's {@code send} leaves the socket open. This closes
+   * it, but needs the common pool, so it is not for every request.
+   */
+  void sendOrDisconnect(HttpRequest request, HttpResponse.BodyHandler<Void> handler)
+      throws IOException, InterruptedException {
+    CompletableFuture<?> response = http.sendAsync(request, handler);
+    try {
+      response.get();
+    } catch (ExecutionException failed) {
+      // Only a future that is not complete cancels its exchange.
+      response.newIncompleteFuture().cancel(/* mayInterruptIfRunning= */ true);
+      if (failed.getCause() instanceof RuntimeException cause) {
+        throw cause;
+      }
+      throw failed.getCause() instanceof IOException cause
+          ? cause
+          : new IOException(failed.getCause());
+    } finally {
+      response.cancel(/* mayInterruptIfRunning= */ true);
+    }
   }
 
   void retain() {

@@ -1,6 +1,7 @@
 package io.raftlog;
 
 import java.io.IOException;
+import java.net.ProtocolException;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
@@ -27,6 +28,10 @@ final class Transport implements AutoCloseable {
   private final TokenSource tokens;
   private final ExecutorService senders = newThreads("raftlog-request");
   private final Set<Exchange> running = ConcurrentHashMap.newKeySet();
+
+  /** The hosts and ports whose latest response was not HTTP. */
+  private final Set<String> garbled = ConcurrentHashMap.newKeySet();
+
   private final CountDownLatch closed = new CountDownLatch(1);
   private final ReentrantLock poolLock = new ReentrantLock();
   private ConnectionPool pool;
@@ -76,9 +81,22 @@ final class Transport implements AutoCloseable {
 
   void send(HttpRequest request, HttpResponse.BodyHandler<Void> handler)
       throws IOException, InterruptedException {
+    String server = request.uri().getAuthority();
     ConnectionPool used = acquirePool();
     try {
-      used.http.send(request, handler);
+      if (garbled.contains(server)) {
+        used.sendOrDisconnect(
+            request,
+            head -> {
+              garbled.remove(server);
+              return handler.apply(head);
+            });
+      } else {
+        used.http.send(request, handler);
+      }
+    } catch (ProtocolException | IllegalArgumentException notHttp) {
+      garbled.add(server);
+      throw notHttp;
     } finally {
       used.release();
     }

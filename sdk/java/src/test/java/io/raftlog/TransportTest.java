@@ -117,6 +117,18 @@ class TransportTest {
   }
 
   @Test
+  void retriesAtAServerOfAnotherProtocolLeaveNoConnections() throws Exception {
+    var call = caller.submit(this::failedAppend);
+    respond("paid", "-ERR unknown command\r\n").close();
+    awaitEnd(respond("paid", "-ERR unknown command\r\n"));
+    for (int count = 0; count < 2; count++) {
+      awaitEnd(respond("paid", "HTTP/1.1 200 OK\r\ncontent-length: x\r\n\r\n"));
+    }
+    respond("paid", "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n").close();
+    assertEquals("UNAUTHENTICATED", call.get().reason());
+  }
+
+  @Test
   void anotherThreadClosesAWatchWithItsConnection() throws Exception {
     Watch watch = client.watch(Selection.all());
     var loop = caller.submit(() -> watch.stream().count());
