@@ -37,6 +37,8 @@ final class HandlerRunner {
 
   private void runLease(HeldLease held) {
     Optional<LeaseOutcome> outcome = Optional.of(LeaseOutcome.UNEXPLAINED_FAILURE);
+    // In JDK 17, a ForkJoinPool passes the interrupt of one task on to the next.
+    boolean wasInterrupted = Thread.interrupted();
     try {
       // If the core has cancelled the lease before this, it permits no delivery.
       HandlerCancellation cancellation = new HandlerCancellation();
@@ -47,6 +49,9 @@ final class HandlerRunner {
       threads.remove(Thread.currentThread());
       cancellations.remove(held);
       end(held, outcome);
+      if (wasInterrupted) {
+        Thread.currentThread().interrupt();
+      }
     }
   }
 

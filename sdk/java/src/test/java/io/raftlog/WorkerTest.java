@@ -151,6 +151,25 @@ class WorkerTest {
   }
 
   @Test
+  void anInterruptThatAnEarlierTaskHasLeftDoesNotFailTheHandler() throws Exception {
+    var wasInterrupted = new CompletableFuture<Boolean>();
+    var isLeftInterrupted = new CompletableFuture<Boolean>();
+    Executor executor =
+        task -> {
+          Thread.currentThread().interrupt();
+          task.run();
+          isLeftInterrupted.complete(Thread.interrupted());
+        };
+    client.append(NewOperation.of("stale/a", "x"));
+    DeliveryHandler handler = delivery -> wasInterrupted.complete(Thread.interrupted());
+    try (Worker worker = worker("stale", handler).executor(executor).start()) {
+      assertFalse(wasInterrupted.get());
+      assertTrue(isLeftInterrupted.get());
+      assertTrue(worker.isRunning());
+    }
+  }
+
+  @Test
   void aHandlerThatClosesItsClientIsAcknowledged() throws Exception {
     client.append(NewOperation.of("last/a", "x"));
     RaftlogClient own = RaftlogClient.create(SERVER.address());
