@@ -3,6 +3,8 @@
 
 use std::{ffi::OsString, process::ExitCode};
 
+use serde_json::Value;
+
 use super::{
     arguments::{CONSUMER_SUBCOMMANDS, KubectlPluginArgs, is_among},
     logs, output_of, status_of,
@@ -11,14 +13,21 @@ use crate::terminal::failure::CliError;
 
 pub(super) fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     let name = &arguments.cluster;
-    let fields = "--output=jsonpath={.metadata.namespace} {.spec.replicas}";
-    let found = output_of(arguments.kubectl(&["get", "raftconsumer", name, fields])).map_err(|error| {
+    let text = output_of(arguments.kubectl(&["get", "raftconsumer", name, "-o", "json"]));
+    let object = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
+    let object = object.map_err(|error| {
         CliError::failed(format!(
             "cannot read RaftConsumer {name}: {error}; see `kubectl get raftconsumer --all-namespaces`"
         ))
     })?;
-    let (namespace, replicas) = found.split_once(' ').unwrap_or((&found, ""));
-    if replicas == "0" {
+    let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    if conditions.any(|condition| condition["reason"] == "ClusterHibernated") {
+        return Err(CliError::failed(format!(
+            "RaftConsumer {name} has no pod, as its RaftCluster hibernates: remove spec.hibernate there to wake it"
+        )));
+    }
+    if object["spec"]["replicas"] == 0 {
         return Err(CliError::failed(format!(
             "RaftConsumer {name} is paused, and has no pod: scale it up, or give the name of its RaftCluster and the consumer {namespace}.{name}"
         )));

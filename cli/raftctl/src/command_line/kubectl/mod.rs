@@ -45,6 +45,13 @@ fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
         return consumer::call(arguments);
     }
     let resource = RaftClusterJson::get(arguments)?;
+    // `explain` prints the operator's report, which may name a fault too.
+    if resource.is_hibernated() && arguments.command != "explain" {
+        return Err(CliError::failed(format!(
+            "RaftCluster {} hibernates, and has no pod: remove spec.hibernate to wake it",
+            arguments.cluster
+        )));
+    }
     if arguments.command == "logs" {
         logs(arguments)
     } else if arguments.runs_in_a_pod() {

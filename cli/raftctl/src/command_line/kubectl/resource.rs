@@ -28,6 +28,13 @@ impl RaftClusterJson {
         numbers.into_iter().flatten().max().unwrap_or(0).min(PODS_MAX)
     }
 
+    /// Whether a hibernation has stopped its pods.
+    pub(super) fn is_hibernated(&self) -> bool {
+        let conditions = self.0.pointer("/status/conditions").and_then(Value::as_array);
+        let mut conditions = conditions.into_iter().flatten();
+        conditions.any(|condition| condition["type"] == "Hibernated" && condition["status"] == "True")
+    }
+
     /// Whether `spec.tls.clients` has this value. kubectl reads Off without quotes as false.
     pub(super) fn has_client_tls(&self, mode: &str) -> bool {
         self.0
