@@ -38,6 +38,8 @@ pub struct PushWorkerConfig {
     pub batch: Option<usize>,
     /// Timeout of an attempt.
     pub timeout: Duration,
+    /// The time that running attempts get after the stop.
+    pub drain: Duration,
 }
 
 /// Delivers until `stop` is ready, or the cluster rejects the worker. It outlasts outages, also at the start.
@@ -57,7 +59,9 @@ pub async fn run(
     let probing = CircuitBreaker::new(settings.parallel, backoff_of(&consumer));
     monitor.declared(consumer, &endpoint);
     let gate = CircuitBreakerGate::new(probing, Arc::clone(monitor));
-    let mut worker = Worker::with_declaration(settings.declaration.clone()).concurrency(gate.concurrency());
+    let mut worker = Worker::with_declaration(settings.declaration.clone())
+        .concurrency(gate.concurrency())
+        .stop_timeout(settings.drain);
     if let Some(batch) = settings.batch {
         worker = worker.lease_operations(batch);
     }

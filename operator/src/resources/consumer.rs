@@ -3,6 +3,8 @@
 //! They take nothing from the RaftCluster but its CA. So the cluster restarts workers only by turning TLS on or off, and whoever writes it
 //! cannot run an image with the Secrets of another team.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::Toleration;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -26,6 +28,11 @@ const URL: &str = "url";
 const URL_VARIABLE: &str = "REPLICATOR_HTTP_URL";
 /// The time for which a pod stays on a failed Kubernetes node. With the default of Kubernetes, nothing would be delivered for five minutes.
 const TOLERATION_SECONDS: i64 = 5;
+/// The limits of the time that running attempts get when a pod stops. Rollouts and hibernations wait for it.
+const DRAIN_MIN: Duration = Duration::from_secs(10);
+const DRAIN_MAX: Duration = Duration::from_mins(1);
+/// After the drain, a pod has this time to acknowledge its operations and to release its leases.
+const EXIT_SECONDS: u64 = 20;
 /// The taints of a failed Kubernetes node.
 const FAILURE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 /// The effect of a taint that evicts pods.
@@ -136,7 +143,10 @@ pub fn deployment(
 fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Value {
     let (mut volumes, mut mounts): (Vec<Value>, Vec<Value>) =
         request_files(&consumer.spec.http.requests()).into_iter().unzip();
-    let mut variables = vec![endpoints(consumer), url(consumer)];
+    let drain_seconds = drain(consumer).as_secs();
+    // Older images ignore the variable. They would reject a flag.
+    let drain = variable("RAFTCTL_DELIVER_DRAIN", &format!("{drain_seconds}s"));
+    let mut variables = vec![endpoints(consumer), url(consumer), drain];
     if *connection != WorkerTransport::Plaintext {
         let (namespace, cluster) = cluster_of(consumer);
         let config_map = names::consumer(&consumer.name_any());
@@ -156,6 +166,7 @@ fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Va
         "serviceAccountName": consumer.spec.service_account_name,
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
+        "terminationGracePeriodSeconds": drain_seconds + EXIT_SECONDS,
         // The user is that of the image, or that which OpenShift assigns.
         "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
         "topologySpreadConstraints": [{
@@ -193,6 +204,12 @@ fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Va
         pod[field] = value;
     }
     pod
+}
+
+/// The time that running attempts get when a pod stops: their whole timeout if possible, because an aborted attempt is repeated.
+fn drain(consumer: &RaftConsumer) -> Duration {
+    let timeout = consumer.spec.http.timeout.parse().unwrap_or_default();
+    timeout.clamp(DRAIN_MIN, DRAIN_MAX)
 }
 
 /// The variables of the spec, and then the operator's. A value can refer only to earlier variables, so none can copy a URL from a Secret.
@@ -417,6 +434,23 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_stopping_pod_lets_attempts_use_their_timeout_up_to_a_minute() {
+        for (spec, drain, grace) in [
+            ("{}", "30s", 50),
+            ("{http: {timeout: 1s}}", "10s", 30),
+            ("{http: {timeout: 60m}}", "60s", 80),
+        ] {
+            let pod = pod(&consumer(spec), &WorkerTransport::Plaintext, "image");
+            let variables = pod["containers"][0]["env"].as_array().unwrap();
+            assert!(
+                variables.contains(&variable("RAFTCTL_DELIVER_DRAIN", drain)),
+                "{spec}"
+            );
+            assert_eq!(pod["terminationGracePeriodSeconds"], grace, "{spec}");
+        }
+    }
+
+    #[test]
     fn neither_scaling_nor_another_ca_restarts_pods() {
         let template =
             |spec, cas: &str| body(spec, &WorkerTransport::Tls(cas.into()))["spec"]["template"].take();
@@ -452,7 +486,10 @@ pub(crate) mod tests {
         assert_eq!(pod["tolerations"], expected);
         let variables = pod["containers"][0]["env"].as_array().unwrap();
         let names: Vec<&Value> = variables.iter().map(|variable| &variable["name"]).collect();
-        assert_eq!(names, ["A", "RAFTCTL_ENDPOINTS", URL_VARIABLE]);
+        assert_eq!(
+            names,
+            ["A", "RAFTCTL_ENDPOINTS", URL_VARIABLE, "RAFTCTL_DELIVER_DRAIN"]
+        );
         assert_ne!(variables[1]["value"], "other");
     }
 

@@ -33,6 +33,9 @@ pub(crate) struct DeliverArgs {
     /// Timeout of an attempt [default: 30s]
     #[arg(long, env = "REPLICATOR_ATTEMPT_TIMEOUT", value_name = "DURATION", value_parser = attempt_timeout)]
     pub(super) attempt_timeout: Option<Duration>,
+    /// Time that running attempts get after SIGTERM. An attempt that takes longer is repeated
+    #[arg(long, env = "RAFTCTL_DELIVER_DRAIN", value_name = "DURATION", default_value = "10s", value_parser = attempt_timeout)]
+    pub(super) drain: Duration,
     /// Have the cluster end a lease that has made no progress for this long, as `consumer add --attempt-timeout` does; 0s for no limit
     /// [default: that of the consumer, at first 0s]
     #[arg(long, value_name = "DURATION", value_parser = consumer_attempt_timeout)]

@@ -115,6 +115,7 @@ async fn work(
         parallel: arguments.parallel.into(),
         batch: arguments.batch.map(usize::from),
         timeout: arguments.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
+        drain: arguments.drain,
     };
     let stop = async || drop(is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
     let keeps_trying = arguments.http_listen.is_some();

@@ -135,6 +135,26 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
 }
 
 #[test_support::test]
+async fn an_attempt_that_outlasts_the_drain_stays_pending() {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let script = cluster.directory().join("script");
+    // The command would succeed within the default drain.
+    fs::write(&script, r#"touch "$(dirname "$0")/began"; exec sleep 9"#).unwrap();
+    append(&cluster, [NewOperation::new("x").subject("a")]).await;
+    let flags = "m --start first --drain 1ms";
+    let mut process = deliver(&cluster, &format!("{flags} -- sh {}", script.display()));
+    eventually("the command", async || {
+        fs::metadata(cluster.directory().join("began")).map_err(|error| error.to_string())
+    })
+    .await;
+    stop(&mut process).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "m");
+    consumer
+        .wait_for(json!({"pending": 1, "leased": 0, "failing": 0}))
+        .await;
+}
+
+#[test_support::test]
 async fn a_signal_to_every_process_counts_no_failed_attempt() {
     let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let script = cluster.directory().join("script");
