@@ -1,6 +1,12 @@
 //! The progress of a hibernation, as the operator's record stores it. An older operator ignores it, and starts the pods.
 
+use std::time::Duration;
+
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+
+/// The longest wait for clients or the archiver to stop, and for executors to catch up.
+pub const WAIT_MAX: Duration = Duration::from_secs(90);
 
 /// The phases of a hibernation, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +52,9 @@ impl HibernationPhase {
             Self::CatchingUp => "waits until the committed operations are archived and executed",
             Self::StoppingArchiver => "waits until the archiver has stopped",
             Self::StoppingMembers => "waits until all pods have stopped",
-            Self::Waking => "waits until all pods are ready again",
+            Self::Waking => {
+                "waits until all pods are ready again, for 10 minutes at most, and only then applies a changed spec"
+            }
         }
     }
 }
@@ -68,6 +76,12 @@ pub struct HibernationRecord {
 }
 
 impl HibernationRecord {
+    /// The time since the phase began or last made progress.
+    pub fn elapsed(&self, now: Timestamp) -> Duration {
+        let seconds = now.as_second().saturating_sub(self.since);
+        Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+    }
+
     /// Whether the archiver has confirmed the operation to catch up with.
     pub fn is_archived(&self) -> bool {
         self.target_index

@@ -1,6 +1,7 @@
 //! Stops the pods of a cluster in order for `spec.hibernate`, and starts them again. Once it has begun, every wait before the members
 //! stop has a limit, so that a broken cluster can hibernate too.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use kube::ResourceExt as _;
@@ -12,13 +13,14 @@ use super::terminating::VOLUME_TERMINATING;
 use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::ObservedKubePod;
-use crate::resources::hibernation::{HibernationPhase, HibernationRecord};
+use crate::crd::RaftCluster;
+use crate::resources::hibernation::{HibernationPhase, HibernationRecord, WAIT_MAX};
 use crate::resources::{KubeObjectKind, home, names, pod};
 
-/// The longest wait for clients or the archiver to stop, and for executors to catch up.
-const WAIT_MAX: Duration = Duration::from_secs(90);
-/// The longest wait for an archiver that stores nothing, besides its flush interval.
-const ARCHIVER_IDLE_MAX: Duration = Duration::from_mins(5);
+/// The archiver's longest flush interval while pods stop.
+const FLUSH_INTERVAL_MAX: Duration = Duration::from_mins(1);
+/// The longest wait for an archiver that stores nothing.
+const ARCHIVER_IDLE_MAX: Duration = FLUSH_INTERVAL_MAX.saturating_add(Duration::from_mins(5));
 /// Pods get this time to start, because an autoscaler may have removed their Kubernetes nodes.
 const WAKING_MAX: Duration = Duration::from_mins(10);
 
@@ -36,7 +38,7 @@ pub(super) fn next(
     let Some(record) = recorded else {
         return Some(begin(observed));
     };
-    let is_overdue = elapsed(record, observed) >= WAIT_MAX;
+    let is_overdue = record.elapsed(observed.now) >= WAIT_MAX;
     Some(match record.phase {
         HibernationPhase::Waking => begin(observed),
         HibernationPhase::StoppingClients if is_overdue || !observed.has_client_pods => {
@@ -121,11 +123,6 @@ fn enter(
     }
 }
 
-fn elapsed(record: HibernationRecord, observed: &ObservedRaftCluster) -> Duration {
-    let seconds = observed.now.as_second().saturating_sub(record.since);
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
-}
-
 fn catch_up(
     mut record: HibernationRecord,
     desired: &DesiredRaftCluster<'_>,
@@ -142,11 +139,9 @@ fn catch_up(
         record.archived_index = archived;
         record.since = observed.now.as_second();
     }
-    let idle = elapsed(record, observed);
-    let awaits_archiver = desired.cluster.spec.archive.as_ref().is_some_and(|archive| {
-        let flush_interval = archive.flush_interval.parse().unwrap_or_default();
-        !record.is_archived() && idle < ARCHIVER_IDLE_MAX.saturating_add(flush_interval)
-    });
+    let idle = record.elapsed(observed.now);
+    let has_archiver = desired.cluster.spec.archive.is_some();
+    let awaits_archiver = has_archiver && !record.is_archived() && idle < ARCHIVER_IDLE_MAX;
     let is_executed = record.target_index.is_some_and(|target| {
         let mut replicators = observed
             .statuses()
@@ -179,7 +174,7 @@ fn wake(
             let is_ready = |node: u32| observed.pods.get(&node).is_some_and(ObservedKubePod::is_ready);
             let is_awake = raft.leader.is_some() && (1..=pods).all(is_ready);
             let has_failed =
-                elapsed(record, observed) >= WAKING_MAX || observed.pods.values().any(fails_to_start);
+                record.elapsed(observed.now) >= WAKING_MAX || observed.pods.values().any(fails_to_start);
             (!is_awake && !has_failed).then_some(record)
         }
     }
@@ -199,6 +194,23 @@ pub(super) fn postpone_rollout(chosen: &mut ChosenPodTemplate, observed: &Observ
         chosen.template.clone_from(good);
         chosen.origin.clone_from(&set.origin);
     }
+}
+
+/// The cluster with a flush interval that a hibernation can wait for. An archiver with a longer one restarts, and stores its events first.
+pub(super) fn limit_flush_interval(
+    cluster: &RaftCluster,
+    hibernation: Option<HibernationRecord>,
+) -> Cow<'_, RaftCluster> {
+    if hibernation.is_none_or(|record| record.phase == HibernationPhase::Waking) {
+        return Cow::Borrowed(cluster);
+    }
+    let mut limited = cluster.clone();
+    if let Some(archive) = &mut limited.spec.archive
+        && archive.flush_interval.parse().unwrap_or_default() > FLUSH_INTERVAL_MAX
+    {
+        archive.flush_interval = format!("{}s", FLUSH_INTERVAL_MAX.as_secs()).as_str().into();
+    }
+    Cow::Owned(limited)
 }
 
 /// Stops the workloads that must not run in this phase, and takes no step that changes members or pods.

@@ -237,7 +237,7 @@ fn converge(
     let held = restart::blocked_pods(revision, desired, observed, &raft);
     let mut plan = ClusterReconcilePlan {
         objects: resources::supporting(
-            desired.cluster,
+            &hibernation::limit_flush_interval(desired.cluster, hibernation),
             &images::for_clients(&images, observed),
             reachable::publish_unready(desired, observed),
         ),

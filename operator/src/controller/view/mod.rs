@@ -35,7 +35,7 @@ use crate::controller::observe::missing_pods::PodCreationError;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{ClusterImages, MemberStatus, RaftClusterStatus};
 use crate::resources::fields::SpecFieldPresenceRecord;
-use crate::resources::hibernation::HibernationPhase;
+use crate::resources::hibernation::{self, HibernationPhase};
 use crate::resources::pod_defaults::PodDefaultsVersion;
 use crate::resources::record::OperatorClusterRecord;
 
@@ -157,9 +157,14 @@ impl ObservedRaftCluster {
             && self.hibernation_phase() != Some(HibernationPhase::Waking)
     }
 
-    /// Whether a hibernation has stopped all pods.
+    /// Whether a hibernation has stopped all members, and no longer waits for other pods. Those may never stop, as on a dead Kubernetes node.
     pub fn is_hibernated(&self) -> bool {
-        let has_pods = !self.pods.is_empty() || self.has_client_pods || self.has_archiver_pod;
+        let is_overdue = self
+            .record
+            .hibernation
+            .is_some_and(|record| record.elapsed(self.now) >= hibernation::WAIT_MAX);
+        let awaits_others = (self.has_client_pods || self.has_archiver_pod) && !is_overdue;
+        let has_pods = !self.pods.is_empty() || awaits_others;
         self.stops_members() && !has_pods && self.stateful_set.as_ref().is_none_or(|set| set.replicas == 0)
     }
 

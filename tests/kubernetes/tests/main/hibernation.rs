@@ -9,6 +9,7 @@ use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::archives::until_archived;
+use crate::plugin::KubectlPluginShell;
 use crate::rewinds::DeletedClusterArchiveFixture;
 use crate::rollbacks::{PREVIOUS, append_once, rollback, skip_without_crd, until_operator};
 
@@ -31,8 +32,9 @@ pub(crate) fn a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback(ima
     let store = DeletedClusterArchiveFixture::create(&installed);
     let receiver = HttpDeliveryReceiverPod::rejecting(&installed, python, "nothing");
     let mut spec = small_spec(3);
-    // With the default flush interval, the archiver is behind when the hibernation begins.
     spec["archive"] = store.at("events");
+    // The archiver is behind when the hibernation begins.
+    spec["archive"]["flushInterval"] = json!("24h");
     spec["console"] = json!({"enabled": true});
     spec["replicator"] =
         json!({"executeOn": "leader", "executor": {"http": {"url": HttpDeliveryReceiverPod::url()}}});
@@ -54,6 +56,10 @@ pub(crate) fn a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback(ima
     team.until("Ready", true, "ClusterHibernated");
     installed.kubectl(&["delete", "pod", "--selector", OPERATOR]);
     until_hibernated(&cluster, &team, 2);
+    let shell = KubectlPluginShell::new(&installed);
+    shell.expect("status events", 1, "remove spec.hibernate");
+    let show = format!("consumer raftconsumer/hook show --namespace={}", team.namespace());
+    shell.expect(&show, 1, "its RaftCluster hibernates");
 
     cluster.patch(&json!({"hibernate": null}));
     cluster.until_ready(3);

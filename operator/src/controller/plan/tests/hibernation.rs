@@ -79,6 +79,40 @@ fn every_wait_ends_without_progress() {
 }
 
 #[test]
+fn a_long_flush_interval_is_shortened_until_the_cluster_wakes() {
+    let flushes_every = |world: &RaftClusterFixture, interval: &str| {
+        let flag = format!(r#""--flush-interval","{interval}""#);
+        let mut bodies = world.plan().objects.into_iter().filter_map(|object| object.body);
+        bodies.any(|body| body.to_string().contains(&flag))
+    };
+    let spec = "replicas: 3\narchive: {url: 's3://backups', flushInterval: 24h}";
+    let mut world = requested();
+    world.set_spec(&format!("{spec}\nhibernate: true"));
+    world.observed.has_client_pods = false;
+    assert_eq!(after(&mut world, 0), Some(CatchingUp));
+    assert!(flushes_every(&world, "60s"));
+    assert_eq!(after(&mut world, 360), Some(StoppingArchiver));
+    assert_eq!(after(&mut world, 90), Some(StoppingMembers));
+    world.observed.pods.clear();
+    world.set_spec(spec);
+    assert_eq!(after(&mut world, 0), Some(Waking));
+    assert!(flushes_every(&world, "24h"));
+}
+
+#[test]
+fn only_members_delay_the_end_of_a_hibernation_without_a_limit() {
+    let mut world = RaftClusterFixture::hibernated("replicas: 3");
+    world.observed.has_client_pods = true;
+    world.observed.has_archiver_pod = true;
+    after(&mut world, 89);
+    assert!(!world.observed.is_hibernated());
+    after(&mut world, 1);
+    assert!(world.observed.is_hibernated());
+    world.observed.pods = RaftClusterFixture::formed(1).observed.pods;
+    assert!(!world.observed.is_hibernated());
+}
+
+#[test]
 fn a_cluster_without_a_leader_waits_only_for_an_election() {
     let mut world = requested();
     world.observed.has_client_pods = false;

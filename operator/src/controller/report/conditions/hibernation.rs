@@ -1,5 +1,7 @@
 //! Condition Hibernated, and the other conditions of a cluster whose members are stopped on purpose.
 
+use kube::ResourceExt as _;
+
 use super::{ClusterStatusContext, degraded_by};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::{
@@ -7,6 +9,7 @@ use crate::controller::report::condition::{
     StatusConditionValue,
 };
 use crate::resources::hibernation::HibernationPhase;
+use crate::resources::names;
 
 const STOPPED: &str = "the members are stopped until spec.hibernate is false";
 
@@ -76,6 +79,23 @@ impl ClusterStatusContext<'_> {
             .or_else(|| problem.map(|problem| degraded_by(problem.reason, &problem.message)))
             .or_else(|| self.failed_step())
             .or_else(|| self.overdue_pod())
+            .or_else(|| self.vanished_volume())
+    }
+
+    /// Without its pod, nothing keeps a PVC from being deleted.
+    fn vanished_volume(&self) -> Option<StatusConditionValue> {
+        let has_volume = |node: u32| {
+            let claim = self.observed.claims.get(&node);
+            claim.is_some_and(|claim| !claim.deleting && !claim.lost)
+        };
+        let mut members = self.observed.last_status.members.iter();
+        let member = members.find(|member| member.voter && !has_volume(member.node))?;
+        let message = format!(
+            "PVC {} or its volume is gone: restore it before the cluster wakes, or keep a majority of the PVCs, from which the member is \
+             then replaced",
+            names::claim(&self.desired.cluster.name_any(), member.node)
+        );
+        Some(degraded_by("VolumeLost", message))
     }
 
     fn unarchived_operations(&self) -> Option<StatusConditionValue> {
@@ -116,6 +136,17 @@ mod tests {
         world.observed.has_archiver_pod = false;
         world.set_spec("replicas: 3");
         assert_eq!(with_value(&world, Some(true)), ["Progressing", RECONCILING]);
+    }
+
+    #[test]
+    fn a_volume_that_disappears_meanwhile_is_reported() {
+        let mut world = RaftClusterFixture::hibernated("replicas: 3");
+        world.set_last_voters(1..=3);
+        assert_eq!(with_value(&world, Some(true)), [HIBERNATED]);
+        world.claim(2).lost = true;
+        assert_eq!(with_value(&world, Some(true)), ["Degraded", HIBERNATED]);
+        world.observed.claims.remove(&2);
+        assert_eq!(with_value(&world, Some(true)), ["Degraded", HIBERNATED]);
     }
 
     #[test]
