@@ -3,19 +3,15 @@
 
 use std::{ffi::OsString, process::ExitCode};
 
-use serde_json::Value;
-
 use super::{
     arguments::{CONSUMER_SUBCOMMANDS, KubectlPluginArgs, is_among},
-    logs, output_of, status_of,
+    get_object, logs, status_of,
 };
 use crate::terminal::failure::CliError;
 
 pub(super) fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     let name = &arguments.cluster;
-    let text = output_of(arguments.kubectl(&["get", "raftconsumer", name, "-o", "json"]));
-    let object = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
-    let object = object.map_err(|error| {
+    let object = get_object(arguments, "raftconsumer").map_err(|error| {
         CliError::failed(format!(
             "cannot read RaftConsumer {name}: {error}; see `kubectl get raftconsumer --all-namespaces`"
         ))

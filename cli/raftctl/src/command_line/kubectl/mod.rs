@@ -169,6 +169,12 @@ fn status_of(command: &mut Command) -> Result<ExitCode, CliError> {
     Ok(ExitCode::from(code.unwrap_or(1)))
 }
 
+/// The object of this kind that the arguments name.
+fn get_object(arguments: &KubectlPluginArgs, kind: &str) -> anyhow::Result<serde_json::Value> {
+    let text = output_of(arguments.kubectl(&["get", kind, &arguments.cluster, "-o", "json"]))?;
+    Ok(serde_json::from_str(&text)?)
+}
+
 /// The output of kubectl, or the last line of its error.
 fn output_of(mut command: Command) -> anyhow::Result<String> {
     let output = command

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{arguments::KubectlPluginArgs, output_of};
+use super::{arguments::KubectlPluginArgs, get_object};
 use crate::terminal::failure::CliError;
 
 /// Limits the number of port-forwards. The CRD allows fewer replicas.
@@ -13,9 +13,7 @@ pub(super) struct RaftClusterJson(Value);
 impl RaftClusterJson {
     pub(super) fn get(arguments: &KubectlPluginArgs) -> Result<Self, CliError> {
         let name = &arguments.cluster;
-        let text = output_of(arguments.kubectl(&["get", "raftcluster", name, "-o", "json"]));
-        let object = text.and_then(|text| Ok(serde_json::from_str(&text)?));
-        object.map(Self).map_err(|error| {
+        get_object(arguments, "raftcluster").map(Self).map_err(|error| {
             CliError::failed(format!(
                 "cannot read RaftCluster {name}: {error}; see `kubectl get raft --all-namespaces`"
             ))
