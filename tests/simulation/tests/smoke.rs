@@ -89,8 +89,10 @@ fn delivery_keeps_its_rules_under_faults() {
     }
 }
 
+/// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
 #[test]
 fn core_of_consumers_keeps_its_rules_under_faults() {
+    let last_attempt_leased = 84;
     let mut coverage = SimCoverage::default();
     let unseen_of_workers = |coverage: &SimCoverage| {
         let is_unseen = |seen: &CoveragePoint| seen.name().starts_with("workers:") && coverage.of(*seen) == 0;
@@ -100,12 +102,13 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
             .filter(is_unseen)
             .collect::<Vec<_>>()
     };
-    for seed in 0..200 {
+    for seed in (0..40).chain([last_attempt_leased]).chain(40..200) {
         if seed >= 40 && unseen_of_workers(&coverage).is_empty() {
             break;
         }
         let result = run_consumers(seed, true);
         coverage.add(&result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}")));
+        println!("unseen after seed {seed}: {:?}", unseen_of_workers(&coverage));
     }
     let needs_cluster = [
         CoveragePoint::EpochAfterElection,
@@ -229,7 +232,6 @@ fn history_has_no_gap_in_any_course() {
     }
 }
 
-/// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
 #[test]
 fn erased_data_leave_every_file() {
     run_until_covered("erasure:", &[16, 41], SimOptions::with_erasures);
@@ -237,15 +239,17 @@ fn erased_data_leave_every_file() {
 
 #[test]
 fn expiry_loses_nothing_else_and_hides_nothing() {
-    run_until_covered("expiry:", &[], SimOptions::with_expiry);
+    run_until_covered("expiry:", &[8, 13, 18], SimOptions::with_expiry);
 }
 
 #[test]
 fn schedules_fire_exactly_once_and_never_early() {
-    run_until_covered("schedules:", &[], SimOptions::with_schedules);
+    run_until_covered("schedules:", &[14], SimOptions::with_schedules);
 }
 
 /// Runs further clusters of seeds until each point of coverage with this prefix has occurred.
+///
+/// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
 fn run_until_covered(prefix: &str, first_seeds: &[u64], cluster_of: fn(&SimOptions) -> Option<SimOptions>) {
     let mut candidates = first_seeds
         .iter()
