@@ -6,6 +6,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use memchr::memmem;
 use processes::address::ServiceAddress;
 use processes::cluster::TestCluster;
 use processes::http;
@@ -190,10 +191,7 @@ impl StreamingHttpResponse {
     pub(crate) async fn until(&mut self, end: &str) -> hyper::Result<Option<String>> {
         let mut searched = 0;
         loop {
-            let found = self.unread[searched..]
-                .windows(end.len())
-                .position(|it| it == end.as_bytes());
-            if let Some(at) = found {
+            if let Some(at) = memmem::find(&self.unread[searched..], end.as_bytes()) {
                 let mut text: Vec<u8> = self.unread.drain(..searched + at + end.len()).collect();
                 text.truncate(searched + at);
                 return Ok(Some(String::from_utf8(text).unwrap()));

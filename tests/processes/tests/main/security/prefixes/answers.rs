@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::time::SystemTime;
 
+use memchr::memmem::Finder;
 use processes::address::ServiceAddress;
 use processes::certificates::TestCertificates;
 use processes::cluster::TestCluster;
@@ -140,7 +141,9 @@ pub(super) async fn reveal_nothing_of_others(cluster: &TestCluster, certificates
         .into_iter()
         .chain([hashes]);
     for secrets in kinds {
-        let reveals = |response: &&String| secrets.iter().any(|secret| response.contains(secret));
+        // In a debug build, `str::contains` would take seconds for all these responses.
+        let finders: Vec<Finder<'_>> = secrets.iter().map(Finder::new).collect();
+        let reveals = |response: &&String| finders.iter().any(|it| it.find(response.as_bytes()).is_some());
         assert_eq!(limited.iter().find(reveals), None, "{}", secrets[0]);
         assert!(
             unlimited.iter().any(|it| reveals(&it)),
