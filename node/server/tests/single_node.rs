@@ -24,6 +24,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+test_support::main!(mostly_waiting);
+
 /// Longest time to wait for a condition.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -203,7 +205,7 @@ fn operation(data: &'static [u8]) -> SubmitClientRequestRequest {
     }
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn single_node_leads_commits_and_recovers_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -298,7 +300,7 @@ async fn single_node_leads_commits_and_recovers_after_a_restart() {
     assert_eq!(answer.into_inner().index, 3);
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_index() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -323,7 +325,7 @@ async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_i
 }
 
 /// A service with a fixed `client_id` may restart its numbering. The first operations are only on disk by then.
-#[tokio::test]
+#[test_support::test]
 async fn sequence_that_was_used_for_another_operation_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -358,7 +360,7 @@ async fn sequence_that_was_used_for_another_operation_is_refused() {
     }
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -411,7 +413,7 @@ async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message
     assert_eq!(status.last_index, next - 1);
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn invalid_operations_and_garbage_are_refused_and_the_node_keeps_serving() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -459,7 +461,7 @@ fn fails(mut command: Command) -> (Option<i32>, String) {
 }
 
 /// The second process first waits for the end of the holder.
-#[tokio::test]
+#[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn directory_in_use_is_refused_with_its_holder() {
     let directory = tempfile::tempdir().unwrap();
@@ -473,7 +475,7 @@ async fn directory_in_use_is_refused_with_its_holder() {
     );
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn failed_start_prints_the_reason_in_one_line() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -539,7 +541,7 @@ async fn refusal(
         .expect("it answers")
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn flood_of_clients_affects_neither_nodes_nor_other_ports_nor_open_connections() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());
@@ -590,7 +592,7 @@ async fn flood_of_clients_affects_neither_nodes_nor_other_ports_nor_open_connect
     assert_eq!(tokio::time::timeout(WAIT_TIMEOUT, connecting).await.unwrap(), 2);
 }
 
-#[tokio::test]
+#[test_support::test]
 async fn query_without_a_replicator_is_refused_at_once_and_counted() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = TestNodeProcess::start(directory.path());

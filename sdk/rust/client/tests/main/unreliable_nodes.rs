@@ -253,9 +253,6 @@ impl MockUnreliableNode {
 }
 
 async fn start(seed: u64, nodes: usize) -> (Client, Arc<Mutex<MockClusterState>>) {
-    println!(
-        "seed {seed}; replay with SEED={seed} cargo test -p raftlog-client --test main unreliable_nodes"
-    );
     let cluster = Arc::new(Mutex::new(MockClusterState::new(seed)));
     let mut endpoints = Vec::new();
     for _ in 0..nodes {
@@ -295,6 +292,18 @@ fn seeds() -> Vec<u64> {
     }
 }
 
+/// Runs the seeds concurrently, because each mostly waits for its backoff.
+async fn for_each_seed<F: Future<Output = ()> + Send + 'static>(test: impl Fn(u64) -> F) {
+    let spawn = |seed| (seed, tokio::spawn(test(seed)));
+    let runs: Vec<_> = seeds().into_iter().map(spawn).collect();
+    for (seed, run) in runs {
+        println!(
+            "seed {seed}; replay with SEED={seed} cargo test -p raftlog-client --test main unreliable_nodes"
+        );
+        run.await.expect("the seed that was printed last passes");
+    }
+}
+
 fn operation(number: u64) -> Bytes {
     format!("operation-{number}").into()
 }
@@ -302,7 +311,7 @@ fn operation(number: u64) -> Bytes {
 #[tokio::test]
 async fn stream_appends_each_operation_once_and_in_order() {
     const OPERATIONS: u64 = 5000;
-    for seed in seeds() {
+    for_each_seed(|seed| async move {
         let (client, cluster) = start(seed, 3).await;
         let (sender, mut receiver) = client.open_session().await.unwrap().into_stream();
         let sending = tokio::spawn(async move {
@@ -329,13 +338,14 @@ async fn stream_appends_each_operation_once_and_in_order() {
             cluster.lock().unwrap().log == expected,
             "the log differs from the operations that were sent"
         );
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn concurrent_submissions_in_a_session_are_appended_once() {
     const OPERATIONS: u64 = 500;
-    for seed in seeds() {
+    for_each_seed(|seed| async move {
         let (client, cluster) = start(seed, 3).await;
         let session = Arc::new(client.open_session().await.unwrap());
         let submit = |number| {
@@ -355,12 +365,13 @@ async fn concurrent_submissions_in_a_session_are_appended_once() {
             (1..=OPERATIONS).collect(),
             "indexes are dense and unique"
         );
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn submission_without_a_session_is_not_retried_after_an_unknown_outcome() {
-    for seed in seeds() {
+    for_each_seed(|seed| async move {
         let (client, cluster) = start(seed, 3).await;
         let mut acknowledged = BTreeSet::new();
         let mut unknown = BTreeSet::new();
@@ -379,7 +390,8 @@ async fn submission_without_a_session_is_not_retried_after_an_unknown_outcome() 
             "an acknowledged operation is missing"
         );
         assert!(!unknown.is_empty() && held.is_subset(&acknowledged.union(&unknown).cloned().collect()));
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -448,13 +460,14 @@ async fn nothing_was_appended_if_the_endpoint_is_not_a_node() {
 
 #[tokio::test]
 async fn query_is_retried_after_transient_errors() {
-    for seed in seeds() {
+    for_each_seed(|seed| async move {
         let (client, _) = start(seed, 3).await;
         for _ in 0..50 {
             let answer = client.query("last", false).await.unwrap();
             assert_eq!((&*answer.result, answer.index, answer.term), (&b"op"[..], 0, 1));
         }
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
