@@ -20,7 +20,7 @@ pub(super) fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> 
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     if conditions.any(|condition| condition["reason"] == "ClusterHibernated") {
         return Err(CliError::failed(format!(
-            "RaftConsumer {name} has no pod, as its RaftCluster hibernates: remove spec.hibernate there to wake it"
+            "RaftConsumer {name} is stopped, as its RaftCluster hibernates or is waking: remove any spec.hibernate there, and wait until it is Ready"
         )));
     }
     if object["spec"]["replicas"] == 0 {

@@ -11,7 +11,7 @@ use crate::controller::report::condition::{
 use crate::resources::hibernation::HibernationPhase;
 use crate::resources::names;
 
-const STOPPED: &str = "the members are stopped until spec.hibernate is false";
+const STOPPED: &str = "the members are stopped until you remove spec.hibernate";
 
 impl ClusterStatusContext<'_> {
     pub(super) fn hibernated(&self) -> StatusConditionValue {
@@ -106,7 +106,7 @@ impl ClusterStatusContext<'_> {
             .filter(|record| !record.is_archived())?;
         let message = format!(
             "the members stopped before the archiver had confirmed operation {}, which may be only on their volumes: keep the PVCs, and \
-             set spec.hibernate to false to see why",
+             remove spec.hibernate to see why",
             record.target_index?
         );
         Some(StatusConditionValue::new(ARCHIVE_BEHIND, true, "Behind", message))
