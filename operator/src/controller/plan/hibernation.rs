@@ -7,7 +7,7 @@ use std::time::Duration;
 use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 
-use super::quorum::ELECTION_SECONDS;
+use super::quorum::{ELECTION_SECONDS, has_lost_data_of_majority};
 use super::template::{ChosenPodTemplate, STUCK_SECONDS};
 use super::terminating::VOLUME_TERMINATING;
 use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem};
@@ -173,8 +173,9 @@ fn wake(
                 .map_or(record.pods, |set| set.replicas);
             let is_ready = |node: u32| observed.pods.get(&node).is_some_and(ObservedKubePod::is_ready);
             let is_awake = raft.leader.is_some() && (1..=pods).all(is_ready);
-            let has_failed =
-                record.elapsed(observed.now) >= WAKING_MAX || observed.pods.values().any(fails_to_start);
+            let has_failed = record.elapsed(observed.now) >= WAKING_MAX
+                || observed.pods.values().any(fails_to_start)
+                || has_lost_data_of_majority(observed);
             (!is_awake && !has_failed).then_some(record)
         }
     }

@@ -71,6 +71,17 @@ pub(super) fn lost(
     })
 }
 
+/// Whether so many pods hold other members than their voters that the rest can elect no leader.
+pub(super) fn has_lost_data_of_majority(observed: &ObservedRaftCluster) -> bool {
+    let voters = voters(observed);
+    let lost = voters.iter().filter(|(node, member_id)| {
+        let status = observed.pods.get(node).and_then(|pod| pod.node.as_ref());
+        status.is_some_and(|status| hex(status.member_id) != **member_id)
+    });
+    let remaining = voters.len() - lost.count();
+    !voters.is_empty() && remaining <= voters.len() / 2
+}
+
 /// Member IDs of voters by node number: from the last status, or else from the latest configuration that a node reports.
 fn voters(observed: &ObservedRaftCluster) -> BTreeMap<u32, String> {
     let last = &observed.last_status.members;

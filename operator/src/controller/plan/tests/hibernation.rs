@@ -173,6 +173,20 @@ fn a_missing_leader_is_a_fault_only_once_waking_has_failed() {
 }
 
 #[test]
+fn waking_fails_as_soon_as_a_majority_has_lost_its_data() {
+    let mut world = RaftClusterFixture::hibernated("replicas: 3");
+    world.set_last_voters(1..=3);
+    world.set_spec("replicas: 3");
+    after(&mut world, 0);
+    for (node, phase) in [(1, Some(Waking)), (2, None)] {
+        world.add_pod(node);
+        world.status(node, |status| (status.member_id, status.cluster_id) = (999, 0));
+        assert_eq!(after(&mut world, 1), phase, "{node}");
+    }
+    assert!(world.observed.expects_leader());
+}
+
+#[test]
 fn a_rollout_ends_before_any_pod_stops() {
     let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nhibernate: true\nlog: {level: debug}");

@@ -15,6 +15,8 @@ pub(super) const START_SECONDS: i64 = 15;
 /// A pod that still exists this long after its grace period is reported.
 const OVERDUE_SECONDS: i64 = 60;
 
+/// Reason: the operator has found no problem.
+pub(super) const FINE: &str = "Fine";
 /// Reason: a node has been missing for a while.
 pub const NODE_MISSING: &str = "NodeMissing";
 
@@ -63,7 +65,7 @@ impl ClusterStatusContext<'_> {
             .or_else(|| self.filling_disks())
             .or_else(|| self.finding.cloned())
             .or_else(|| self.oom_kill_notice())
-            .unwrap_or_else(|| StatusConditionValue::new("Degraded", false, "Fine", "nothing is wrong"))
+            .unwrap_or_else(|| StatusConditionValue::new("Degraded", false, FINE, "nothing is wrong"))
     }
 
     pub(super) fn failed_step(&self) -> Option<StatusConditionValue> {

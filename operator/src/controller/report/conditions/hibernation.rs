@@ -2,6 +2,7 @@
 
 use kube::ResourceExt as _;
 
+use super::degraded::FINE;
 use super::{ClusterStatusContext, degraded_by};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::{
@@ -42,6 +43,9 @@ impl ClusterStatusContext<'_> {
             Some(HibernationPhase::StoppingMembers) => self.without_members(condition),
             Some(phase @ HibernationPhase::Waking) if kind == "QuorumAtRisk" => {
                 StatusConditionValue::unknown(kind, phase.reason(), phase.awaited())
+            }
+            Some(phase @ HibernationPhase::Waking) if kind == "Degraded" && condition.reason == FINE => {
+                StatusConditionValue::new(kind, false, phase.reason(), phase.awaited())
             }
             _ => condition,
         }
@@ -88,12 +92,22 @@ impl ClusterStatusContext<'_> {
             let claim = self.observed.claims.get(&node);
             claim.is_some_and(|claim| !claim.deleting && !claim.lost)
         };
-        let mut members = self.observed.last_status.members.iter();
-        let member = members.find(|member| member.voter && !has_volume(member.node))?;
+        let members = self.observed.last_status.members.iter();
+        let voters = members.filter(|member| member.voter).map(|member| member.node);
+        let (kept, lost): (Vec<u32>, Vec<u32>) = voters.partition(|node| has_volume(*node));
+        if lost.is_empty() {
+            return None;
+        }
+        let cluster = self.desired.cluster.name_any();
+        let claims: Vec<String> = lost.iter().map(|node| names::claim(&cluster, *node)).collect();
+        let otherwise = if kept.len() > lost.len() {
+            "keep the other PVCs, from which the missing members are then replaced"
+        } else {
+            "wake it and follow docs/operating/recovery.md, because no majority remains"
+        };
         let message = format!(
-            "PVC {} or its volume is gone: restore it before the cluster wakes, or keep a majority of the PVCs, from which the member is \
-             then replaced",
-            names::claim(&self.desired.cluster.name_any(), member.node)
+            "these PVCs or their volumes are gone: {}; restore them before the cluster wakes, or {otherwise}",
+            claims.join(", ")
         );
         Some(degraded_by("VolumeLost", message))
     }
@@ -126,6 +140,11 @@ mod tests {
         matching.map(|condition| condition.kind).collect()
     }
 
+    fn degraded(world: &RaftClusterFixture) -> StatusConditionValue {
+        let all = states(world, &ReconcileFailureTracker::default(), None, None);
+        all.into_iter().find(|it| it.kind == "Degraded").unwrap()
+    }
+
     #[test]
     fn a_hibernated_cluster_reports_neither_faults_nor_unchecked_health() {
         let mut world = RaftClusterFixture::hibernated("replicas: 3");
@@ -147,6 +166,21 @@ mod tests {
         assert_eq!(with_value(&world, Some(true)), ["Degraded", HIBERNATED]);
         world.observed.claims.remove(&2);
         assert_eq!(with_value(&world, Some(true)), ["Degraded", HIBERNATED]);
+        assert!(!degraded(&world).message.contains("no majority"));
+        world.observed.claims.remove(&3);
+        let message = degraded(&world).message;
+        assert!(message.contains("data-demo-1, data-demo-2"), "{message}");
+        assert!(message.contains("no majority"), "{message}");
+    }
+
+    #[test]
+    fn a_waking_cluster_is_not_called_fine() {
+        let mut world = RaftClusterFixture::hibernated("replicas: 3");
+        world.set_spec("replicas: 3");
+        world.observed.record = world.record();
+        let degraded = degraded(&world);
+        assert_eq!(degraded.is_true, Some(false));
+        assert_eq!(degraded.reason, "Waking");
     }
 
     #[test]
