@@ -60,6 +60,8 @@ pub(crate) fn a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback(ima
     shell.expect("status events", 1, "remove spec.hibernate");
     let show = format!("consumer raftconsumer/hook show --namespace={}", team.namespace());
     shell.expect(&show, 1, "its RaftCluster hibernates");
+    let logs = format!("logs raftconsumer/hook --namespace={}", team.namespace());
+    shell.expect(&logs, 0, "");
 
     cluster.patch(&json!({"hibernate": null}));
     cluster.until_ready(3);

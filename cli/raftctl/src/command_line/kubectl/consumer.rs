@@ -18,7 +18,9 @@ pub(super) fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> 
     })?;
     let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    if conditions.any(|condition| condition["reason"] == "ClusterHibernated") {
+    let hibernates = conditions.any(|condition| condition["reason"] == "ClusterHibernated");
+    // A pod that is stopping still has its log.
+    if hibernates && arguments.command != "logs" {
         return Err(CliError::failed(format!(
             "RaftConsumer {name} is stopped, as its RaftCluster hibernates or is waking: remove any spec.hibernate there, and wait until it is Ready"
         )));

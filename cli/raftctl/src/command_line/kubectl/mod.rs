@@ -45,16 +45,18 @@ fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
         return consumer::call(arguments);
     }
     let resource = RaftClusterJson::get(arguments)?;
+    // A pod that is stopping still has its log.
+    if arguments.command == "logs" {
+        return logs(arguments);
+    }
     // `explain` prints the operator's report, which may name a fault too.
-    if resource.is_hibernated() && arguments.command != "explain" {
+    if resource.hibernates() && arguments.command != "explain" {
         return Err(CliError::failed(format!(
-            "RaftCluster {} hibernates, and has no pod: remove spec.hibernate to wake it",
+            "RaftCluster {} hibernates, so no member answers: remove spec.hibernate to wake it",
             arguments.cluster
         )));
     }
-    if arguments.command == "logs" {
-        logs(arguments)
-    } else if arguments.runs_in_a_pod() {
+    if arguments.runs_in_a_pod() {
         run_in_a_pod(arguments)
     } else {
         run_here(arguments, &resource)

@@ -26,11 +26,14 @@ impl RaftClusterJson {
         numbers.into_iter().flatten().max().unwrap_or(0).min(PODS_MAX)
     }
 
-    /// Whether a hibernation has stopped its pods.
-    pub(super) fn is_hibernated(&self) -> bool {
+    /// Whether a hibernation stops its members, or has stopped them.
+    pub(super) fn hibernates(&self) -> bool {
         let conditions = self.0.pointer("/status/conditions").and_then(Value::as_array);
         let mut conditions = conditions.into_iter().flatten();
-        conditions.any(|condition| condition["type"] == "Hibernated" && condition["status"] == "True")
+        let hibernated = conditions.find(|condition| condition["type"] == "Hibernated");
+        hibernated.is_some_and(|condition| {
+            condition["status"] == "True" || condition["reason"] == "StoppingMembers"
+        })
     }
 
     /// Whether `spec.tls.clients` has this value. kubectl reads Off without quotes as false.
@@ -90,6 +93,20 @@ mod tests {
                 {"type": "Degraded", "reason": reason, "message": "summary"},
             ]}}));
             assert_eq!(resource.problem().as_deref(), expected, "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_hibernates_once_its_members_stop() {
+        for (status, reason, expected) in [
+            ("False", "CatchingUp", false),
+            ("False", "StoppingMembers", true),
+            ("True", "Hibernated", true),
+            ("False", "Waking", false),
+        ] {
+            let condition = json!({"type": "Hibernated", "status": status, "reason": reason});
+            let resource = RaftClusterJson(json!({"status": {"conditions": [condition]}}));
+            assert_eq!(resource.hibernates(), expected, "{reason}");
         }
     }
 
