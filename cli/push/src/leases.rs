@@ -12,6 +12,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_trace::{TRACEPARENT, TRACESTATE, TraceContext};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tracing::warn;
 
 use crate::circuit_breaker::{CircuitBreakerPermit, EndpointOutageCertainty, PushFailureAttribution};
 use crate::gate::CircuitBreakerGate;
@@ -38,6 +39,30 @@ struct PushEndpointPool<E> {
     template: E,
     /// The endpoints that no attempt uses now. Each keeps its connection. There are never more than the attempts that have run at one time.
     idle: Vec<E>,
+}
+
+/// Logs an attempt whose future is dropped during a stop, because the endpoint may get its operations twice.
+struct AbortedAttemptLogger<'a> {
+    /// The first operation of the attempt; none once the attempt has ended.
+    index: Option<u64>,
+    is_stopping: &'a watch::Sender<bool>,
+}
+
+impl AbortedAttemptLogger<'_> {
+    fn cancel(mut self) {
+        self.index = None;
+    }
+}
+
+impl Drop for AbortedAttemptLogger<'_> {
+    fn drop(&mut self) {
+        if let Some(index) = self.index.filter(|_| *self.is_stopping.borrow()) {
+            warn!(
+                index,
+                "an attempt at operation {index} is aborted by the stop, and will be repeated: raise --drain to let it finish"
+            );
+        }
+    }
 }
 
 /// The action that follows a failed attempt.
@@ -223,7 +248,12 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
                 .unwrap_or_else(|| endpoints.template.new_instance())
         };
         let began = Instant::now();
+        let logger = AbortedAttemptLogger {
+            index: operations.first().map(|operation| operation.index),
+            is_stopping: &self.is_stopping,
+        };
         let response = endpoint.attempt(&call).await;
+        logger.cancel();
         self.monitor
             .metrics
             .seconds

@@ -147,7 +147,8 @@ async fn an_attempt_that_outlasts_the_drain_stays_pending() {
         fs::metadata(cluster.directory().join("began")).map_err(|error| error.to_string())
     })
     .await;
-    stop(&mut process).await;
+    let log = stop(&mut process).await;
+    assert!(log.contains("operation 1 is aborted"), "{log}");
     let consumer = ConsumerHttpClient::at(&cluster, 1, "m");
     consumer
         .wait_for(json!({"pending": 1, "leased": 0, "failing": 0}))
