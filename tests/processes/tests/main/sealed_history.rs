@@ -28,9 +28,8 @@ pub(crate) fn event_store(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterCon
     options
 }
 
-/// Appends about this many MiB of orders.
-pub(crate) async fn fill(cluster: &TestCluster, mebibytes: u64) {
-    let client = cluster.client(raftlog_client::Options::default());
+/// Appends with about this many MiB of orders in all.
+fn appends_of(mebibytes: u64) -> impl Iterator<Item = Append> {
     let orders = |number| {
         (0..ORDERS_PER_OPERATION)
             .map(|part| SampleOrderEvent::new(number * ORDERS_PER_OPERATION + part).data)
@@ -43,11 +42,27 @@ pub(crate) async fn fill(cluster: &TestCluster, mebibytes: u64) {
         event.data.push_str(orders);
         event.into_operation()
     };
-    for _ in 0..4 * mebibytes {
-        client
-            .append(Append::new(quarter.iter().map(unique)))
-            .await
-            .expect("there is space");
+    (0..4 * mebibytes).map(move |_| Append::new(quarter.iter().map(unique)))
+}
+
+/// Appends about this many MiB of orders.
+pub(crate) async fn fill(cluster: &TestCluster, mebibytes: u64) {
+    let client = cluster.client(raftlog_client::Options::default());
+    for append in appends_of(mebibytes) {
+        client.append(append).await.expect("there is space");
+    }
+}
+
+/// As [`fill`], on volumes that were nearly full a moment ago. A node limits its log by its latest measurement of the volume, so it may
+/// refuse any of the appends until it has measured again.
+async fn fill_freed_space(cluster: &TestCluster, mebibytes: u64) {
+    let client = cluster.client(raftlog_client::Options::default());
+    for append in appends_of(mebibytes) {
+        eventually("the nodes to notice the freed space", async || {
+            let appended = client.append(append.clone()).await;
+            appended.map_err(|error| error.to_string())
+        })
+        .await;
     }
 }
 
@@ -162,7 +177,7 @@ async fn migrate(version: ReleasedVersion, members: u32) {
         wait_until_moved(&mut cluster, node).await;
     }
     // This would not have fitted before.
-    fill(&cluster, 8).await;
+    fill_freed_space(&cluster, 8).await;
     for node in cluster.numbers() {
         assert!(history(&cluster, node).await.starts_with(&before), "node {node}");
     }
