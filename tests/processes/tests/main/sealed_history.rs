@@ -10,7 +10,8 @@ use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
 use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use processes::{api, events, seed};
-use raftlog_client::Append;
+use raftlog_client::{Append, AppendError, Error};
+use raftlog_proto::reason::DISK_FULL;
 use raftlog_proto::v1::LoggedOperation;
 use rand::RngExt as _;
 
@@ -59,10 +60,17 @@ async fn fill_freed_space(cluster: &TestCluster, mebibytes: u64) {
     let client = cluster.client(raftlog_client::Options::default());
     for append in appends_of(mebibytes) {
         eventually("the nodes to notice the freed space", async || {
-            let appended = client.append(append.clone()).await;
-            appended.map_err(|error| error.to_string())
+            match client.append(append.clone()).await {
+                Err(AppendError::NotAppended(Error::Refused { reason, message, .. }))
+                    if reason == DISK_FULL =>
+                {
+                    Err(message)
+                }
+                other => Ok(other),
+            }
         })
-        .await;
+        .await
+        .expect("only a full disk may refuse an append");
     }
 }
 
