@@ -172,10 +172,13 @@ async fn a_blocked_stdout_stops_only_execution() {
         .expect("it serves its log");
     assert_eq!(log.len(), LINES);
     cluster.wait_until_ready().await;
+    // The replicator can serve a read before its node has received its progress.
     let status = cluster
-        .status(1)
+        .wait_for(1, "the replicator to report the last commit", |status| {
+            let replicator = status.replicator.as_ref();
+            replicator.is_some_and(|replicator| replicator.commit_index >= LINES as u64)
+        })
         .await
-        .expect("it runs")
         .replicator
         .expect("it is connected");
     assert_eq!(status.commit_index, LINES as u64);
