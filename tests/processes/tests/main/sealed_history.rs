@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::orders::SampleOrderEvent;
@@ -112,13 +113,23 @@ async fn wait_until_moved(cluster: &mut TestCluster, node: u32) {
         .await;
     }
     eventually("the old segments to be compressed", async || {
-        let segments = replicator_files(cluster, node, "log-0");
-        // These are the current segment, the one before it, and a preallocated one.
-        (segments.len() <= 3)
+        let first = first_segment(cluster.replicator(node).directory());
+        let files = replicator_files(cluster, node, "log-0");
+        let (spares, segments): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| *file < first);
+        // The log has the current segment, the one before it, and a preallocated one. It keeps up to two dropped ones for reuse.
+        (segments.len() <= 3 && spares.len() <= 2)
             .then_some(())
-            .ok_or_else(|| format!("{segments:?}"))
+            .ok_or_else(|| format!("segments {segments:?}, spares {spares:?}"))
     })
     .await;
+}
+
+/// The file of the first segment of a compacted log. The documentation of `raftlog_storage` has the format of `log-start`.
+fn first_segment(directory: &Path) -> PathBuf {
+    const SEQUENCE_BYTES: Range<usize> = 28..36;
+    let log_start = fs::read(directory.join("log-start")).expect("the log is compacted");
+    let sequence = u64::from_le_bytes(log_start[SEQUENCE_BYTES].try_into().expect("these are 8 bytes"));
+    directory.join(format!("log-{sequence:016x}"))
 }
 
 async fn start_released(cluster: &mut TestCluster, released: &ReleasedBinaries) {
