@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::command::{run, try_run, try_run_with};
 use crate::requirements::ImagesUnderTest;
-use crate::sharing::{CRD_FILE, CRD_NAME, KubeClusterPermit};
+use crate::sharing::{CRD_FILE, CRD_NAME, KubeClusterPermit, unique_namespace};
 
 /// The name of the Helm release.
 pub const RELEASE: &str = "raft-operator";
@@ -94,7 +94,7 @@ impl OperatorInstallation {
 
     /// Creates the namespace.
     fn prepare(test: &str, images: &ImagesUnderTest, share: impl Into<Option<KubeClusterPermit>>) -> Self {
-        let namespace = format!("raft-test-{test}-{}", std::process::id());
+        let namespace = unique_namespace(test);
         run("kubectl", &["create", "namespace", &namespace]);
         // From here on, the namespace is removed in any case.
         let installation = Self {

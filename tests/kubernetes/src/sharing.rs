@@ -1,6 +1,7 @@
 //! Lets several tests share a cluster. The CRDs, which a cluster has once, exist as long as any of
-//! them runs. Tests that must not be disturbed run alone.
+//! them runs. Each test has namespaces of its own. Tests that must not be disturbed run alone.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::command::{run, try_run};
@@ -15,6 +16,13 @@ static USERS: Mutex<SharedCrdRefCount> = Mutex::new(SharedCrdRefCount {
     count: 0,
     created: false,
 });
+
+/// Returns a name for a namespace that no other call returns, also if two tests give the same `topic`.
+pub fn unique_namespace(topic: &str) -> String {
+    static NAMED: AtomicUsize = AtomicUsize::new(0);
+    let number = NAMED.fetch_add(1, Ordering::Relaxed);
+    format!("raft-test-{topic}-{}-{number}", std::process::id())
+}
 
 /// The tests that use the shared CRD.
 #[derive(Debug)]
@@ -79,5 +87,15 @@ impl Drop for KubeClusterPermit {
                 println!("cannot clean up: {why}");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_with_the_same_topic_get_different_namespaces() {
+        assert_ne!(unique_namespace("refused"), unique_namespace("refused"));
     }
 }

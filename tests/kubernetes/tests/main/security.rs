@@ -7,6 +7,7 @@ use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::{now_ms, report};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::sharing::unique_namespace;
 use kubernetes_tests::toolbox::{self, ToolboxPod};
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::ToolboxWriteLoad;
@@ -61,7 +62,7 @@ pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(
 
 /// Kubelets are not made to read files again here: that is the task of the operator.
 pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &ImagesUnderTest) {
-    let other = KubeNamespaceGuard::create(&format!("raft-test-clients-{}", std::process::id()));
+    let other = KubeNamespaceGuard::create(&unique_namespace("clients"));
     let installed = OperatorInstallation::new("revoke", images);
     let namespace = installed.namespace();
     installed.set(&[&format!("watchNamespaces={{{namespace},{}}}", other.0)]);
