@@ -39,25 +39,39 @@ final class ConnectionPool {
 
   /**
    * After a response that is not HTTP, the JDK's {@code send} leaves the socket open. This closes
-   * it, but needs the common pool, so it is not for every request.
+   * it, but notices failures late if the common pool is busy, so it is not for every request.
    */
   void sendOrDisconnect(HttpRequest request, HttpResponse.BodyHandler<Void> handler)
       throws IOException, InterruptedException {
-    CompletableFuture<?> response = http.sendAsync(request, handler);
+    var ended = new CompletableFuture<Void>();
+    CompletableFuture<?> response =
+        http.sendAsync(
+            request,
+            head -> {
+              HttpResponse.BodySubscriber<Void> receiver = handler.apply(head);
+              // The future of the response would wait for the common pool.
+              receiver.getBody().thenAccept(ended::complete);
+              return receiver;
+            });
     try {
-      response.get();
+      CompletableFuture.anyOf(ended, response).get();
+    } catch (InterruptedException interrupt) {
+      disconnect(response);
+      throw interrupt;
     } catch (ExecutionException failed) {
-      // Only a future that is not complete cancels its exchange.
-      response.newIncompleteFuture().cancel(/* mayInterruptIfRunning= */ true);
+      disconnect(response);
       if (failed.getCause() instanceof RuntimeException cause) {
         throw cause;
       }
       throw failed.getCause() instanceof IOException cause
           ? cause
           : new IOException(failed.getCause());
-    } finally {
-      response.cancel(/* mayInterruptIfRunning= */ true);
     }
+  }
+
+  /** Only a future that is not complete cancels its exchange. */
+  private static void disconnect(CompletableFuture<?> response) {
+    response.newIncompleteFuture().cancel(/* mayInterruptIfRunning= */ true);
   }
 
   void retain() {

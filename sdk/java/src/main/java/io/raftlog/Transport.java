@@ -29,7 +29,10 @@ final class Transport implements AutoCloseable {
   private final ExecutorService senders = newThreads("raftlog-request");
   private final Set<Exchange> running = ConcurrentHashMap.newKeySet();
 
-  /** The hosts and ports whose latest response was not HTTP. */
+  /**
+   * The hosts and ports that have sent a response that was not HTTP. They stay, because a load
+   * balancer may alternate between a node and another server.
+   */
   private final Set<String> garbled = ConcurrentHashMap.newKeySet();
 
   private final CountDownLatch closed = new CountDownLatch(1);
@@ -85,12 +88,7 @@ final class Transport implements AutoCloseable {
     ConnectionPool used = acquirePool();
     try {
       if (garbled.contains(server)) {
-        used.sendOrDisconnect(
-            request,
-            head -> {
-              garbled.remove(server);
-              return handler.apply(head);
-            });
+        used.sendOrDisconnect(request, handler);
       } else {
         used.http.send(request, handler);
       }

@@ -17,6 +17,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.AfterEach;
@@ -29,6 +30,9 @@ import org.junit.jupiter.api.Timeout;
 class TransportTest {
   private static final NewOperation PAID = NewOperation.of("orders/1", "paid");
   private static final String UNFINISHED = "HTTP/1.1 200 OK\r\ncontent-length: 999\r\n\r\n";
+  private static final String NOT_HTTP = "-ERR unknown command\r\n";
+  private static final String UNAVAILABLE = "HTTP/1.1 503 No\r\nconnection: close\r\n\r\n";
+  private static final String UNAUTHORIZED = "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n";
   private static final String EVENT =
       "id: 7\ndata: {\"index\":7,\"time\":\"2026-01-31T12:00:00Z\",\"data\":\"paid\"}\n\n";
 
@@ -110,7 +114,7 @@ class TransportTest {
   void aCloseEndsIdleConnections() throws Exception {
     Exchange exchange =
         client.cluster.transport().start(client.cluster.address(), Request.get("read", "/"));
-    Socket socket = respond("\r\n\r\n", "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n");
+    Socket socket = respond("\r\n\r\n", UNAUTHORIZED);
     assertEquals(401, exchange.readAll(Deadline.after(Cluster.FOREVER)).status());
     client.close();
     awaitEnd(socket);
@@ -119,13 +123,52 @@ class TransportTest {
   @Test
   void retriesAtAServerOfAnotherProtocolLeaveNoConnections() throws Exception {
     var call = caller.submit(this::failedAppend);
-    respond("paid", "-ERR unknown command\r\n").close();
-    awaitEnd(respond("paid", "-ERR unknown command\r\n"));
+    respond("paid", NOT_HTTP).close();
+    awaitEnd(respond("paid", NOT_HTTP));
     for (int count = 0; count < 2; count++) {
       awaitEnd(respond("paid", "HTTP/1.1 200 OK\r\ncontent-length: x\r\n\r\n"));
     }
-    respond("paid", "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n").close();
+    respond("paid", UNAUTHORIZED).close();
     assertEquals("UNAUTHENTICATED", call.get().reason());
+  }
+
+  @Test
+  void aBalancerWithOneServerOfAnotherProtocolLeavesNoConnections() throws Exception {
+    var call = caller.submit(this::failedAppend);
+    respond("paid", NOT_HTTP).close();
+    for (int count = 0; count < 2; count++) {
+      respond("paid", UNAVAILABLE).close();
+      awaitEnd(respond("paid", NOT_HTTP));
+    }
+    Socket silent = respond("paid", "");
+    caller.shutdownNow();
+    assertEquals("ABORTED", call.get().reason());
+    awaitEnd(silent);
+  }
+
+  /** JDK 17 uses the common pool for futures only with more than two cores. */
+  @Test
+  void aServerThatHasReturnedToHttpNeedsNoThreadOfTheCommonPool() throws Exception {
+    var busy = new Semaphore(0);
+    var release = new Semaphore(0);
+    int threads = ForkJoinPool.getCommonPoolParallelism();
+    for (int count = 0; count < threads; count++) {
+      ForkJoinPool.commonPool()
+          .execute(
+              () -> {
+                busy.release();
+                release.acquireUninterruptibly();
+              });
+    }
+    try {
+      busy.acquire(threads);
+      var call = caller.submit(this::failedAppend);
+      respond("paid", NOT_HTTP).close();
+      respond("paid", UNAUTHORIZED).close();
+      assertEquals("UNAUTHENTICATED", call.get().reason());
+    } finally {
+      release.release(threads);
+    }
   }
 
   @Test
