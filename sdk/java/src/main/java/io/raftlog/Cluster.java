@@ -194,7 +194,11 @@ final class Cluster {
 
   void checkOpen(String action) {
     if (isClosed()) {
-      throw new RaftlogException("cannot " + action + ": the client is closed", "ABORTED");
+      throw closed(action);
     }
+  }
+
+  static RaftlogException closed(String action) {
+    return new RaftlogException("cannot " + action + ": the client is closed", "ABORTED");
   }
 }

@@ -7,9 +7,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 
@@ -23,13 +21,13 @@ import javax.net.ssl.SSLContext;
 public final class RaftlogClient implements AutoCloseable {
   final Cluster cluster;
   final Traces traces;
-  private final Set<Worker> workers;
+  private final WorkerRegistry workers;
   private final boolean isView;
 
   private RaftlogClient(Cluster cluster, Traces traces) {
     this.cluster = cluster;
     this.traces = traces;
-    workers = ConcurrentHashMap.newKeySet();
+    workers = new WorkerRegistry();
     isView = false;
   }
 
@@ -205,16 +203,16 @@ public final class RaftlogClient implements AutoCloseable {
   }
 
   /**
-   * Closes the workers as {@link Worker#close} does. Then it ends all calls and watches, and
-   * releases the client's threads and connections. In a handler, it returns at once, and the client
-   * closes when its workers have ended.
+   * Closes the workers as {@link Worker#close} does, and lets no further one start. Then it ends
+   * all calls and watches, and releases the client's threads and connections. In a handler, it
+   * returns at once, and the client closes when its workers have ended.
    */
   @Override
   public void close() {
     if (isView) {
       return;
     }
-    List<Worker> stopping = List.copyOf(workers);
+    List<Worker> stopping = workers.close();
     stopping.forEach(Worker::stop);
     if (stopping.stream().anyMatch(Worker::isInHandler)) {
       // The caller's own outcome still needs the connections.

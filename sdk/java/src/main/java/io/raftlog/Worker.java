@@ -4,7 +4,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
@@ -120,7 +119,7 @@ public final class Worker implements AutoCloseable {
     private static final int COUNT_MAX = 1_024;
 
     private final Cluster cluster;
-    private final Set<Worker> running;
+    private final WorkerRegistry running;
     private final ConsumerDeclaration declaration;
     private final DeliveryHandler handler;
     private int concurrency = 16;
@@ -130,7 +129,7 @@ public final class Worker implements AutoCloseable {
 
     Builder(
         Cluster cluster,
-        Set<Worker> running,
+        WorkerRegistry running,
         ConsumerDeclaration declaration,
         DeliveryHandler handler) {
       this.cluster = cluster;
@@ -180,7 +179,8 @@ public final class Worker implements AutoCloseable {
      * Declares the consumer, and starts a new worker. If the cluster is unavailable, this returns
      * after the client's timeout, and the worker keeps trying.
      *
-     * @throws RaftlogException if the cluster rejects the declaration, or the caller is interrupted
+     * @throws RaftlogException if the cluster rejects the declaration, the client is closing, or
+     *     the caller is interrupted
      */
     public Worker start() {
       WorkerCore core =
@@ -188,8 +188,11 @@ public final class Worker implements AutoCloseable {
       WorkerRuntime runtime =
           new WorkerRuntime(cluster, declaration, core, handler, Optional.ofNullable(executor));
       Worker worker = new Worker(runtime);
+      String action = "start a worker of consumer " + declaration.name();
       // The first handler may already close the client, which has to know this worker.
-      running.add(worker);
+      if (!running.add(worker)) {
+        throw Cluster.closed(action);
+      }
       runtime.ended.whenComplete((nothing, failure) -> running.remove(worker));
       runtime.start();
       try {
@@ -198,7 +201,7 @@ public final class Worker implements AutoCloseable {
                 null, TimeUnit.MILLISECONDS.convert(cluster.timeout()), TimeUnit.MILLISECONDS));
       } catch (InterruptedException interrupt) {
         worker.stop();
-        throw Cluster.interrupted("start a worker of consumer " + declaration.name(), interrupt);
+        throw Cluster.interrupted(action, interrupt);
       }
       return worker;
     }

@@ -220,12 +220,35 @@ class WorkerTest {
   }
 
   @Test
+  void aClientThatIsClosingStartsNoWorker() throws Exception {
+    client.append(NewOperation.of("closing", "x"));
+    RaftlogClient own = RaftlogClient.create(SERVER.address());
+    var settings = ConsumerSettings.builder(ConsumerStart.first()).subjects("closing").build();
+    var closed = new CountDownLatch(1);
+    var release = new CountDownLatch(1);
+    DeliveryHandler closing =
+        delivery -> {
+          own.close();
+          closed.countDown();
+          release.await();
+        };
+    Worker draining = own.worker("draining", settings, closing).drain(Duration.ofHours(1)).start();
+    closed.await();
+    try {
+      Worker.Builder late = own.worker("late", settings, delivery -> {});
+      assertEquals("ABORTED", assertThrows(RaftlogException.class, late::start).reason());
+    } finally {
+      release.countDown();
+    }
+    draining.await();
+  }
+
+  @Test
   void theClientKnowsAWorkerBeforeItRuns() {
-    @SuppressWarnings("serial")
-    Set<Worker> running =
-        new HashSet<>() {
+    WorkerRegistry running =
+        new WorkerRegistry() {
           @Override
-          public boolean add(Worker worker) {
+          boolean add(Worker worker) {
             for (Thread thread : Thread.getAllStackTraces().keySet()) {
               assertFalse(thread.getName().startsWith("raftlog-early-"));
             }
@@ -236,7 +259,7 @@ class WorkerTest {
     var declaration = new ConsumerDeclaration("early", settings.fields);
     try (Worker worker =
         new Worker.Builder(client.cluster, running, declaration, delivery -> {}).start()) {
-      assertEquals(Set.of(worker), running);
+      assertEquals(List.of(worker), running.close());
     }
   }
 }
