@@ -6,9 +6,11 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.util.Arrays;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
@@ -39,20 +41,22 @@ final class ConnectionPool {
 
   /**
    * After a response that is not HTTP, the JDK's {@code send} leaves the socket open. This closes
-   * it, but notices failures late if the common pool is busy, so it is not for every request.
+   * it. But a failure before the headers has to wait for the common pool, so this is not for every
+   * request.
    */
   void sendOrDisconnect(HttpRequest request, HttpResponse.BodyHandler<Void> handler)
       throws IOException, InterruptedException {
-    var ended = new CompletableFuture<Void>();
+    var body = new CompletableFuture<CompletionStage<Void>>();
     CompletableFuture<?> response =
         http.sendAsync(
             request,
             head -> {
               HttpResponse.BodySubscriber<Void> receiver = handler.apply(head);
-              // The future of the response would wait for the common pool.
-              receiver.getBody().thenAccept(ended::complete);
+              body.complete(receiver.getBody());
               return receiver;
             });
+    // Unlike the future of the response, this one does not wait for the common pool.
+    CompletableFuture<Void> ended = body.thenCompose(Function.identity());
     try {
       CompletableFuture.anyOf(ended, response).get();
     } catch (InterruptedException interrupt) {

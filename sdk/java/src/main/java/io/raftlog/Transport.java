@@ -29,11 +29,10 @@ final class Transport implements AutoCloseable {
   private final ExecutorService senders = newThreads("raftlog-request");
   private final Set<Exchange> running = ConcurrentHashMap.newKeySet();
 
-  /**
-   * The hosts and ports that have sent a response that was not HTTP. They stay, because a load
-   * balancer may alternate between a node and another server.
-   */
+  /** The hosts and ports whose next response may not be HTTP, because an earlier one was not. */
   private final Set<String> garbled = ConcurrentHashMap.newKeySet();
+
+  private final Set<String> forgiven = ConcurrentHashMap.newKeySet();
 
   private final CountDownLatch closed = new CountDownLatch(1);
   private final ReentrantLock poolLock = new ReentrantLock();
@@ -88,7 +87,12 @@ final class Transport implements AutoCloseable {
     ConnectionPool used = acquirePool();
     try {
       if (garbled.contains(server)) {
-        used.sendOrDisconnect(request, handler);
+        used.sendOrDisconnect(
+            request,
+            head -> {
+              forgiveOnce(server);
+              return handler.apply(head);
+            });
       } else {
         used.http.send(request, handler);
       }
@@ -97,6 +101,13 @@ final class Transport implements AutoCloseable {
       throw notHttp;
     } finally {
       used.release();
+    }
+  }
+
+  /** Each relapse costs a socket, and a load balancer with one wrong server relapses forever. */
+  private void forgiveOnce(String server) {
+    if (forgiven.add(server)) {
+      garbled.remove(server);
     }
   }
 

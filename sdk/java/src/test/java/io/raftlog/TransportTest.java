@@ -136,6 +136,8 @@ class TransportTest {
   void aBalancerWithOneServerOfAnotherProtocolLeavesNoConnections() throws Exception {
     var call = caller.submit(this::failedAppend);
     respond("paid", NOT_HTTP).close();
+    respond("paid", UNAVAILABLE).close();
+    respond("paid", NOT_HTTP).close();
     for (int count = 0; count < 2; count++) {
       respond("paid", UNAVAILABLE).close();
       awaitEnd(respond("paid", NOT_HTTP));
@@ -162,13 +164,32 @@ class TransportTest {
     }
     try {
       busy.acquire(threads);
-      var call = caller.submit(this::failedAppend);
-      respond("paid", NOT_HTTP).close();
-      respond("paid", UNAUTHORIZED).close();
-      assertEquals("UNAUTHENTICATED", call.get().reason());
+      garbleOneResponse();
+      Exchange unanswered = startPost();
+      respond("paid", "").close();
+      assertThrows(Failure.class, () -> unanswered.read(Cluster.FOREVER));
+
+      garbleOneResponse();
+      Exchange truncated = startPost();
+      Socket socket = respond("paid", UNFINISHED + EVENT);
+      truncated.read(Cluster.FOREVER).orElseThrow();
+      socket.close();
+      assertThrows(Failure.class, () -> truncated.readAll(Deadline.after(Cluster.FOREVER)));
     } finally {
       release.release(threads);
     }
+  }
+
+  private void garbleOneResponse() throws Exception {
+    var call = caller.submit(this::failedAppend);
+    respond("paid", NOT_HTTP).close();
+    respond("paid", "HTTP/1.1 401 No\r\nconnection: close\r\n\r\n").close();
+    assertEquals("UNAUTHENTICATED", call.get().reason());
+  }
+
+  private Exchange startPost() {
+    Request request = Request.post("append", "/").body("paid".getBytes(UTF_8));
+    return client.cluster.transport().start(client.cluster.address(), request);
   }
 
   @Test
