@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use kubernetes_tests::cordon::CordonGuard;
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::requirements::ImagesUnderTest;
-use kubernetes_tests::toolbox::ToolboxPod;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
 use crate::plugin::KubectlPluginShell;
+use crate::state_machines::version;
 
 /// Any other pod that does not start is reported within this time.
 const MAINTENANCE: Duration = Duration::from_secs(35);
@@ -62,34 +62,33 @@ pub(crate) fn a_drain_is_told_from_a_loss(images: &ImagesUnderTest) {
     );
 }
 
+/// One large allocation causes the kill. A node under load is no reliable victim: it grows in small steps, and if its binary is not in
+/// the page cache yet, the kernel evicts its code for minutes instead of killing it.
 pub(crate) fn a_container_that_lacks_memory_is_named(images: &ImagesUnderTest) {
+    let image = requirements::image("ledger", images.ledger.as_deref());
     let installed = OperatorInstallation::new("memory", images);
     let mut spec = small_spec(1);
-    spec["resources"] = json!({"node": {"limits": {"memory": "24Mi"}}});
+    spec["replicator"] = version(
+        image,
+        "greedy_version",
+        "Seats.query = lambda *_: b'x' * (256 << 20)",
+    );
+    spec["replicator"]["executor"]["stateMachine"]["resources"] = json!({"limits": {"memory": "128Mi"}});
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
-    let toolbox = ToolboxPod::new(&installed, None);
-    let endpoints = format!("--endpoints={}", cluster.endpoints(1));
-    let load = [
-        &endpoints,
-        "bench",
-        "--size=1000000",
-        "--clients=64",
-        "--warm-up=1s",
-        "--duration=1s",
-        "--data-dir=/tmp",
-    ];
+    cluster.until_ready(1);
     eventually("a kill", || {
-        let outcome = toolbox.raftctl(&load);
+        let outcome = cluster.raftctl(1, &["query", "--timeout=2s", "A1"]);
         let is_killed = cluster.event_reasons().contains(&"OOMKilled".to_owned());
         is_killed.then_some(()).ok_or_else(|| format!("{outcome:?}"))
     });
-    cluster.until_event("OOMKilled", "container node of pod demo-0");
+    cluster.until_event("OOMKilled", "container state-machine of pod demo-0");
     eventually("the remedy", || {
         let degraded = cluster.condition("Degraded")?;
-        let is_named = degraded.is_true && degraded.message.contains("spec.resources.node");
+        let is_named = degraded.is_true && degraded.message.contains("stateMachine.resources");
         is_named.then_some(()).ok_or(degraded.message)
     });
-    cluster.patch(&json!({"resources": {"node": {"limits": {"memory": "512Mi"}}}}));
+    let raised = json!({"resources": {"limits": {"memory": "512Mi"}}});
+    cluster.patch(&json!({"replicator": {"executor": {"stateMachine": raised}}}));
     cluster.until_ready(1);
     cluster.until("Degraded", false);
 }

@@ -17,7 +17,7 @@ const SEATS: &str = include_str!("../../../../sdk/examples/seats/python/seats.py
 const HELD_FOR: Duration = Duration::from_secs(20);
 
 /// The seat reservations with a name, and a statement that runs before they are served. The image has the library in /ledger.
-fn version(image: &str, name: &str, statement: &str) -> Value {
+pub(crate) fn version(image: &str, name: &str, statement: &str) -> Value {
     let program = format!(
         "import os, sys, time; sys.path.insert(0, '/ledger'); seats = {{'__name__': '{name}'}}; exec(os.environ['SEATS'], seats); \
          Seats = seats['Seats']; {statement}; seats['raftlog'].serve(Seats({{}}))"
