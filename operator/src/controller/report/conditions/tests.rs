@@ -496,6 +496,7 @@ fn a_kill_for_lack_of_memory_is_named_although_the_container_runs_again() {
             true,
             "container node of pod demo-1 was killed",
         ),
+        ("node", "OOMKilled", 0, true, "spec.resources.node"),
         ("archive", "OOMKilled", 600, false, "spec.resources.archive"),
         ("state-machine", "OOMKilled", 0, true, "stateMachine.resources"),
         ("client", "OOMKilled", 0, false, "spec.resources.testClient"),
