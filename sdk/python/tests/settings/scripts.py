@@ -19,6 +19,7 @@ import threading
 import time
 import unittest
 import urllib.request
+import uuid
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
@@ -27,7 +28,7 @@ from raftlog._pulls import PULL_WAIT
 
 ADDRESS = os.environ["ADDRESS"]
 METRICS = os.environ["METRICS"]
-SUBJECT = f"script/{os.getpid()}"
+SUBJECT = f"script/{uuid.uuid4()}"
 check = unittest.TestCase()
 client = raftlog.Client(ADDRESS, timeout=30)
 async_client = raftlog.AsyncClient(ADDRESS, timeout=30)
