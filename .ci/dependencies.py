@@ -3,7 +3,7 @@
 Copies compiled dependencies between the checkout in the current directory and a cache.
 
 The project's own crates are never cached. Cargo judges them by the times of their files, so it could take those of another checkout for
-current. A crate from a registry never changes, and the hash in its file names covers the compiler, the features and the profile.
+current. A crate from a registry never changes, and the hash in the name of its directory covers the compiler, the features and the profile.
 """
 
 import fcntl
@@ -23,8 +23,9 @@ def profiles(root: Path) -> Iterator[Path]:
     """Directories such as target/debug and target/clippy/debug, relative to the root."""
     for workspace in WORKSPACES:
         for depth in ["*", "*/*", "*/*/*"]:
-            for found in (root / workspace).glob(f"target/{depth}/.fingerprint"):
-                if found.parent.suffix != PARTIAL:
+            for found in (root / workspace).glob(f"target/{depth}/build"):
+                is_profile = any(found.glob("*/*/fingerprint"))
+                if is_profile and found.parent.suffix != PARTIAL:
                     yield found.parent.relative_to(root)
 
 
@@ -40,14 +41,9 @@ def registry_packages() -> set[str]:
 
 
 def dependency_files(profile: Path, packages: set[str]) -> Iterator[Path]:
-    """Cargo names a compilation PACKAGE-HASH, and its outputs end with the same hash."""
-    units = [unit.name.rpartition("-") for unit in profile.glob(".fingerprint/*")]
-    hashes = {unit_hash for package, _, unit_hash in units if package in packages}
-    for directory in ["deps", "build", ".fingerprint"]:
-        for entry in profile.glob(f"{directory}/*"):
-            if entry.stem.rpartition("-")[2] in hashes:
-                yield entry
-                yield from entry.rglob("*")
+    """Cargo keeps all files of a compilation in build/PACKAGE/HASH."""
+    for package in packages:
+        yield from (profile / "build" / package).rglob("*")
 
 
 def copy_dependencies(source: Path, destination: Path, packages: set[str]) -> None:

@@ -23,25 +23,21 @@ step_more_images() {
   # The same binaries under another name: pods change to it when a test changes their image.
   build_image "$programs" raft-node node-next
   rm -r "$programs"
-  build_released_images 5b0c534 released node replicator
-  build_released_images 93444da second operator node replicator
-  build_released_images 5ddadeb2 third operator node replicator
-  build_released_images 18241df4 fourth operator node replicator
-  build_released_images "$last_release" previous operator node replicator
+  build_previous_images
 }
 
 # It has no binary of ours, and tests also use it for its Python.
 build_ledger_image() {
   if [ -f $images/ledger.name ]; then return; fi
-  debian_image
+  python_image
   build_image $images ledger ledger
 }
 
-# Images of a released commit, from which a test upgrades.
-build_released_images() { # COMMIT SUFFIX NAME...
+# The images of the last release, from which tests upgrade.
+build_previous_images() {
   local programs name
-  programs=$(released_programs "$1" raftctl raft-replicator raft-operator)
-  for name in "${@:3}"; do build_image "$programs" "raft-$name" "$name-$2"; done
+  programs=$(released_programs "$last_release" raftctl raft-replicator raft-operator)
+  for name in operator node replicator; do build_image "$programs" "raft-$name" "$name-previous"; done
   rm -r "$programs"
 }
 
@@ -64,22 +60,18 @@ stripped() { # BINARY...
 
 build_image() { # BINARIES TARGET NAME
   local image=localhost/$2:ci-$3
-  buildah bud --quiet --isolation chroot --pull-never --build-context build="$1" -f deploy/Dockerfile \
-    --build-arg DEBIAN_IMAGE=localhost/debian:ci --target "$2" -t "$image" . >/dev/null
+  buildah bud --quiet --isolation chroot --pull-never --build-context build="$1" -f deploy/Dockerfile --target "$2" -t "$image" . >/dev/null
   mkdir -p "$images"
   rm -f "$images/$3.tar"
   buildah push --quiet "$image" "docker-archive:$images/$3.tar:$image"
   echo "$image" >"$images/$3.name"
 }
 
-# The base of the ledger's image: the public Debian image, or an image of the packages in this host's mirror.
-debian_image() {
-  local image=localhost/debian:ci sources container
-  buildah inspect --type image "$image" >/dev/null 2>&1 && return
-  if buildah pull --quiet docker.io/library/debian:trixie-slim >/dev/null 2>&1; then
-    buildah tag docker.io/library/debian:trixie-slim "$image"
-    return
-  fi
+# The base of the ledger's image. A host that cannot pull gets a stand-in of the same name: Debian from its mirror, with its own Python.
+python_image() {
+  local image sources container home certificates=/etc/ssl/certs/ca-certificates.crt
+  image=$(sed -n 's/^ARG PYTHON_IMAGE=//p' deploy/Dockerfile)
+  if buildah inspect --type image "$image" &>/dev/null || buildah pull --quiet "$image" &>/dev/null; then return; fi
   for sources in /etc/apt/sources.list.d/{debian,ubuntu}.sources /etc/apt/sources.list; do
     if [ -s "$sources" ]; then break; fi
   done
@@ -88,6 +80,12 @@ debian_image() {
   mmdebstrap --quiet --variant=minbase --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
     --dpkgopt='path-exclude=/usr/share/locale/*' "$(. /etc/os-release && echo "$VERSION_CODENAME")" target/debian.tar - <"$sources"
   buildah add --quiet "$container" target/debian.tar / >/dev/null
+  home=$(python3 -c 'import sys; print(sys.base_prefix)')
+  (cd "$home" && tar --create --exclude={test,idlelib,'*.a','*.opt-?.pyc'} bin/python3* lib/*.so* lib/python3.*) >target/python.tar
+  buildah add --quiet "$container" target/python.tar /usr/local >/dev/null
+  # With these, pip also trusts a mirror of this host.
+  buildah copy --quiet "$container" $certificates $certificates >/dev/null
+  buildah config --env PATH=/usr/local/bin:/usr/bin:/bin --env PIP_CERT=$certificates "$container"
   buildah commit --quiet --rm "$container" "$image" >/dev/null
-  rm target/debian.tar
+  rm target/{debian,python}.tar
 }

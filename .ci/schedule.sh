@@ -46,7 +46,7 @@ run_once() { # NAME...
   for name in "$@"; do
     if has_passed "$name"; then continue; fi
     if ! can_run_here "$name"; then
-      report_skipped "$name" 'it needs hosts with systemd and a Docker engine of its own'
+      report_skipped "$name" 'this host lacks what it needs (see docs/internals/ci.md)'
       continue
     fi
     # shellcheck disable=SC2046

@@ -7,12 +7,12 @@ shared=../shared
 export CARGO_INCREMENTAL=0
 export RUST_BACKTRACE=0
 export RAFT_TEST_REQUIRE_ALL=1
-# The binaries of released versions, as COMMIT/bin/NAME.xz.
+# The binaries of the last release, as COMMIT/bin/NAME.xz.
 releases=$PWD/$shared/released
 if [ ! -d "$releases" ]; then releases=$cache/released; fi
 export RAFT_TEST_RELEASED=$releases
 # shellcheck disable=SC2034
-last_release=30e0d606
+last_release=$(<tests/released/last)
 
 fail() { # MESSAGE
   echo ".ci/run: $1" >&2

@@ -4,9 +4,14 @@
 # For tests that compute more than those of the README's command, which mostly wait.
 few_at_a_time=--test-threads=$(($(nproc) + 1))
 
-# These parts boot privileged containers and use kind's default cluster, so they need an engine that belongs to the tests.
+macos=aarch64-apple-darwin
+
 can_run_here() { # NAME
-  [[ $1 != systemd && $1 != kind:local ]] || has_test_engine
+  case $1 in
+    # These parts boot privileged containers and use kind's default cluster, so they need an engine that belongs to the tests.
+    systemd | kind:local) has_test_engine ;;
+    macos) timeout 120 rustup --quiet target add $macos >&2 ;;
+  esac
 }
 
 # The tests that the README's command ignores for their length.
@@ -18,7 +23,6 @@ step_long() {
 step_external() { # GROUP
   external_tools "$1"
   if [[ $1 == java ]]; then
-    find_new_jdk
     sdk/java/lint
     tests/release/jar
   fi
@@ -29,6 +33,7 @@ step_external() { # GROUP
 step_kubernetes() { # MODULE,...
   local modules filters
   provide versitygw prometheus
+  if [[ $1 == *sdks* || $1 == *tokens* ]]; then java_tools; fi
   if [[ $1 == rest ]]; then
     mapfile -t modules < <(parts_of kubernetes | cut -d : -f 2 | grep -vx rest | tr , '\n')
     filters=(--skip={first_steps,network_policies} "${modules[@]/#/--skip=}")
@@ -61,7 +66,7 @@ step_kind() { # PART
   stop_clusters
 }
 
-# Three hosts run a package with the binaries of the last release, and are upgraded to that of the checkout.
+# Three hosts run a package with the binaries of the last release, and are upgraded to that of the checkout. They then form a closed cluster.
 step_systemd() {
   local programs number
   programs=$(released_programs "$last_release" raftctl raft-node raft-replicator raft-operator)
@@ -69,14 +74,14 @@ step_systemd() {
   mv "$(deploy/package "$programs" | grep '\.deb$')" "$programs/old.deb"
   mv "$(deploy/package target/debug | grep '\.deb$')" "$programs/new.deb"
   start_engine
-  for number in 1 2 3; do "$test_engine/host" $number; done
+  for number in 1 2 3 4; do "$test_engine/host" $number; done
   on_engine tests/deploy/systemd "$programs"/{old,new}.deb
   stop_clusters
   rm -r "$programs"
 }
 
 step_platform() {
-  tests/platform/check
+  with_python_packaging tests/platform/check
 }
 
 # Debian's client comes first on PATH, because a newer one may refuse its engine.
@@ -90,10 +95,8 @@ step_docker() {
 
 # Types only: without Apple's SDK, nothing can be linked, and the C files of ring are left out.
 step_macos() {
-  local target=aarch64-apple-darwin toolchain=$tools/rust_for_macos/conda
-  if command -v micromamba >/dev/null; then provide rust_for_macos; else rustup target add $target; fi
-  PATH=$toolchain/bin:$PATH CARGO_PROFILE_DEV_BUILD_OVERRIDE_DEBUG=false CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
-    cargo check --locked --target $target --target-dir target/macos --package raftctl
+  CARGO_PROFILE_DEV_BUILD_OVERRIDE_DEBUG=false CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
+    cargo check --locked --target $macos --target-dir target/macos --package raftctl
 }
 
 # The guides' own build commands, which download and compile dependencies. The step tests uses those of the checkout instead.
@@ -174,7 +177,7 @@ step_optimized() { # PART
     cp "target/dist/$name" "$directory"
   done
   # These are in no image.
-  cp target/debug/{raft-node-later,raftctl-archive,seats} "$directory"
+  cp target/debug/{raft-node-later,rust-sdk-driver,seats} "$directory"
   if [[ $1 == released ]]; then
     tests/released/check "$directory" "$releases"
   else
@@ -184,19 +187,23 @@ step_optimized() { # PART
   fi
 }
 
-# The shipped binaries commit about as fast as those of the last release, in turns with them. The limit leaves room for the noise of a
-# shared host; the instruction counts find smaller regressions.
+# The shipped binaries commit about as fast as those of the last release, in turns with them: events with subjects without any flag, and
+# plain operations, which are printed by default, with --executor none. The limit leaves room for the noise of a shared host; the
+# instruction counts find smaller regressions.
 step_throughput() {
-  local baseline releases=$releases
+  local baseline flags releases=$releases
   # Those next to the checkout are optimized, unlike those that the step released_binaries makes.
   if [ ! -x "$releases/check" ]; then
     releases=$cache/released-dist
-    tests/released/build "$releases" "$last_release"
+    tests/released/build "$releases" --optimized
   fi
   baseline=$(released_programs "$last_release" raft-node raft-replicator)
-  # With the profile of the step shipped, whose libraries are compiled already.
-  CARGO_PROFILE_DIST_STRIP=symbols cargo run --profile dist -p benchmark --features harness -- \
-    speed --cases sdk --executor none --rounds 5 --duration 3s --programs target/dist --baseline "$baseline" --min-ratio 0.8
+  for flags in '--cases subjects' '--cases sdk --executor none'; do
+    # With the profile of the step shipped, whose libraries are compiled already.
+    # shellcheck disable=SC2086
+    CARGO_PROFILE_DIST_STRIP=symbols cargo run --profile dist -p benchmark --features harness -- \
+      speed $flags --rounds 5 --duration 3s --programs target/dist --baseline "$baseline" --min-ratio 0.8
+  done
   rm -r "$baseline"
 }
 
@@ -210,7 +217,7 @@ step_packages() {
 step_release() {
   local prefix version name pushed=''
   start_cluster
-  tests/release/make
+  with_python_packaging tests/release/make
   tests/release/serve --nodes tests/release/install
   read -r prefix version <target/publish/name
   for name in operator node replicator; do pushed+=$name=$prefix/raft-$name:$version,; done

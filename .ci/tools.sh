@@ -3,14 +3,18 @@
 
 # shellcheck disable=SC2034
 declare -A tool_files=(
-  [python_linters]=sdk/python/requirements-dev.txt
-  [python_settings]='sdk/python/requirements-settings.txt sdk/python/requirements-newest.txt'
+  [http_libraries]=.python-version
+  [python_linters]='.python-version sdk/python/requirements-dev.txt'
+  [python_packaging]=.python-version
+  [python_tests]='.python-version sdk/python/requirements-test.txt'
+  [schemathesis]=.python-version
+  [webhook_libraries]=.python-version
 )
 
-# Nothing runs beside this step, because it may replace the C compiler.
+# Nothing runs beside this step, because it may replace the C compiler. Debian's Python runs only the SDK of the last release.
 step_debian_packages() {
   debian_packages buildah containerd runc mount iproute2 iptables util-linux g++ libc6-dev btrfs-progs mmdebstrap \
-    python3-{cryptography,grpcio,psycopg,venv,pip,setuptools,wheel,yaml} protobuf-compiler{,-grpc} shellcheck dpkg-dev faketime \
+    python3-grpcio protobuf-compiler{,-grpc} shellcheck dpkg-dev faketime \
     curl jq openssl valgrind xz-utils
   postgresql_package
   debian_packages pgbouncer
@@ -20,7 +24,7 @@ step_debian_packages() {
 
 # The tools of the step tests.
 step_test_tools() {
-  provide python_settings grpcurl helm webhook_libraries http_libraries schemathesis openapi_typescript nginx
+  provide python_tests grpcurl helm webhook_libraries http_libraries schemathesis openapi_typescript nginx
   typescript_tools
   base_image
 }
@@ -44,21 +48,10 @@ external_tools() { # GROUP
   esac
 }
 
+# Debian's JDK and Maven are too old. The SDK's pom rejects an old Maven on PATH.
 java_tools() {
-  type javac mvn &>/dev/null || debian_packages default-jdk-headless maven
-}
-
-# Sets RAFT_TEST_NEW_JDK to a JDK with virtual threads, which Debian 12 lacks. GitHub's setup-java sets JAVA_HOME_25_X64.
-find_new_jdk() {
-  local home
-  for home in "${RAFT_TEST_NEW_JDK-}" "${JAVA_HOME_25_X64-}" /usr/lib/jvm/*-{25,21}-*; do
-    if [[ -n $home && -x $home/bin/java ]]; then
-      export RAFT_TEST_NEW_JDK=$home
-      return
-    fi
-  done
-  provide new_jdk
-  export RAFT_TEST_NEW_JDK=$tools/new_jdk/conda
+  javac --release 25 --version &>/dev/null || fail "there is no JDK 25 on PATH: install one"
+  command -v mvn >/dev/null || provide maven
 }
 
 # Only releases and their tests need these.
@@ -66,7 +59,7 @@ step_release_tools() {
   debian_packages skopeo crossbuild-essential-arm64 qemu-user-static
   [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || rustup target add aarch64-unknown-linux-gnu
   java_tools
-  provide helm cosign docker_registry
+  provide helm cosign docker_registry python_packaging
 }
 
 # A package also counts as installed if another provides it, as Docker's containerd.io does for containerd.
@@ -144,7 +137,7 @@ from_cargo() { # BINARY VERSION
 }
 
 from_pip() { # ARGUMENT...
-  /usr/bin/python3 -m venv "$prefix/python"
+  python3 -m venv "$prefix/python"
   "$prefix/python/bin/pip" install --quiet "$@"
 }
 
@@ -156,53 +149,55 @@ from_debian() { # PACKAGE
   rm "$prefix/$1"_*.deb
 }
 
-install_actionlint() { from_conda actionlint actionlint || from_go actionlint github.com/rhysd/actionlint/cmd/actionlint@v1.7.7; }
-install_ast_grep() { from_pip ast-grep-cli==0.51.1 && link_binaries python/bin/ast-grep; }
+install_actionlint() { from_conda actionlint actionlint || from_go actionlint github.com/rhysd/actionlint/cmd/actionlint@v1.7.12; }
+install_ast_grep() { from_pip ast-grep-cli==0.51.4 && link_binaries python/bin/ast-grep; }
 install_cargo_deny() { from_conda cargo-deny cargo-deny || from_cargo cargo-deny 0.19.0; }
-install_cosign() { from_conda cosign cosign=3 || from_go cosign github.com/sigstore/cosign/v3/cmd/cosign@v3.1.1; }
+install_cosign() { from_conda cosign cosign=3 || from_go cosign github.com/sigstore/cosign/v3/cmd/cosign@v3.1.7; }
 install_grpcurl() { from_conda grpcurl grpcurl || from_go grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4; }
-install_helm() { from_conda helm kubernetes-helm=3 || from_go helm helm.sh/helm/v3/cmd/helm@v3.21.4; }
+install_helm() { from_conda helm kubernetes-helm=3 || from_go helm helm.sh/helm/v3/cmd/helm@v3.22.2; }
 install_kind() { from_go kind sigs.k8s.io/kind@v0.33.0; }
 install_mdbook() { from_conda mdbook mdbook=0.5.2 || from_cargo mdbook 0.5.2; }
 install_staticcheck() { from_go staticcheck honnef.co/go/tools/cmd/staticcheck@v0.8.2; }
-install_versitygw() { from_go versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0; }
+install_versitygw() { from_go versitygw github.com/versity/versitygw/cmd/versitygw@v1.12.0; }
 
 install_python_linters() {
   from_pip -r sdk/python/requirements-dev.txt
   link_binaries python/bin/{ruff,mypy,protoc-gen-mypy,protoc-gen-mypy_grpc}
 }
 
-# Two more interpreters for the tests of the Python SDK: Debian's grpcio with servers and test runners, and the newest grpcio with them.
-install_python_settings() {
-  local settings=sdk/python/requirements-settings.txt
-  /usr/bin/python3 -m venv --system-site-packages "$prefix/oldest"
-  "$prefix/oldest/bin/pip" install --quiet -r $settings
-  /usr/bin/python3 -m venv "$prefix/newest"
-  "$prefix/newest/bin/pip" install --quiet -r $settings -r sdk/python/requirements-newest.txt
+# The interpreter that runs the Python SDK in tests.
+install_python_tests() { from_pip -r sdk/python/requirements-test.txt; }
+
+# The interpreter for deploy/release and deploy/olm/generate.
+install_python_packaging() { from_pip pyyaml==6.0.5 setuptools==84.2.1; }
+
+with_python_packaging() { # COMMAND...
+  provide python_packaging
+  PATH=$tools/python_packaging/python/bin:$PATH "$@"
 }
 
 # The package has a script with all its dependencies, so npm only downloads it.
 install_mermaid() {
-  quiet_npm pack --pack-destination "$prefix" mermaid@11.12.0
+  quiet_npm pack --pack-destination "$prefix" mermaid@13.0.0
   tar --extract --file "$prefix"/mermaid-*.tgz --directory "$prefix" package/dist/mermaid.min.js package/LICENSE
 }
 
 # Microsoft's emulator of Azure Blob Storage.
 install_azurite() {
-  quiet_npm install --prefix "$prefix" azurite@3.37.0
+  quiet_npm install --prefix "$prefix" azurite@3.38.0
   link_binaries node_modules/.bin/azurite-blob
 }
 
 # The official libraries of CloudEvents and Standard Webhooks, for Python and JavaScript.
 install_webhook_libraries() {
-  /usr/bin/python3 -m pip install --quiet --root-user-action=ignore --target "$prefix/python" cloudevents==2.2.0 standardwebhooks==1.4.2
+  python3 -m pip install --quiet --root-user-action=ignore --target "$prefix/python" cloudevents==2.2.0 standardwebhooks==1.4.2
   quiet_npm install --prefix "$prefix" cloudevents@10.0.0 standardwebhooks@1.4.2
 }
 
 # Libraries that read event streams.
 install_http_libraries() {
   from_pip httpx==0.29.0 httpx-sse==0.4.3 requests==2.34.2
-  quiet_npm install --prefix "$prefix" eventsource@4.1.1 event-source-polyfill@1.0.31
+  quiet_npm install --prefix "$prefix" eventsource@5.1.9 event-source-polyfill@1.0.31
 }
 
 install_schemathesis() {
@@ -215,21 +210,24 @@ install_openapi_typescript() {
   link_binaries node_modules/.bin/{openapi-typescript,tsc}
 }
 
+install_maven() {
+  local version=3.10.3 checksum=b1700e1b386c37af31b844749c33b478b7074646af6bd7f399eede47538176a1
+  curl --fail --silent --show-error --output "$prefix/maven.tar.gz" \
+    "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$version/apache-maven-$version-bin.tar.gz"
+  sha256sum --check --quiet <<<"$checksum $prefix/maven.tar.gz"
+  tar --extract --file "$prefix/maven.tar.gz" --directory "$prefix" --strip-components=1
+  link_binaries bin/mvn
+}
+
 # The generator of clients, and the libraries that the project files of its Java clients ask for.
 install_openapi_generator() {
-  local plugin=org.apache.maven.plugins:maven-dependency-plugin:3.8.1 library
+  local plugin=org.apache.maven.plugins:maven-dependency-plugin:3.11.0 library
   mvn --quiet --batch-mode $plugin:copy -Dartifact=org.openapitools:openapi-generator-cli:7.27.0 -Dmdep.stripVersion -DoutputDirectory="$prefix"
   for library in okhttp-gson restclient; do
     java -jar "$prefix/openapi-generator-cli.jar" generate -i node/server/http-api/src/openapi.json -g java --library $library \
       -o "$prefix/$library" --global-property supportingFiles=pom.xml >/dev/null
     mvn --quiet --batch-mode --file "$prefix/$library" $plugin:copy-dependencies -DincludeScope=compile -DoutputDirectory="$prefix/$library/jars"
   done
-}
-
-# This JDK stays off PATH, so that the other tests run on the oldest one that the SDK supports.
-install_new_jdk() {
-  command -v micromamba >/dev/null || fail "there is no JDK 21 or newer: install one, and set RAFT_TEST_NEW_JDK to its directory"
-  micromamba create --yes --quiet --prefix "$prefix/conda" --channel conda-forge openjdk=25
 }
 
 install_nginx() {
@@ -250,8 +248,7 @@ install_docker_registry() {
 # The systems that the benchmark compares with. The packages of Debian and conda-forge are too old or missing.
 install_benchmark_peers() {
   local server=go.etcd.io/etcd/server/v3
-  # Later versions need Go 1.27.
-  from_go nats-server github.com/nats-io/nats-server/v2@v2.15.3
+  from_go nats-server github.com/nats-io/nats-server/v2@v2.15.4
   # `go install` refuses etcd's module for its replace directives, so an empty module requires it.
   go -C "$prefix" mod init peers
   go -C "$prefix" get $server@v3.7.5
@@ -270,9 +267,4 @@ docker_plugin() { # NAME MODULE PACKAGE
   source=$(go mod download -json "$2" | jq --raw-output .Dir)
   go build -C "$source" -mod=readonly -ldflags "-X ${2%@*}/version.Version=${2#*@}" -o "$prefix/docker-$1" "$3"
   link_binaries "docker-$1"
-}
-
-install_rust_for_macos() {
-  micromamba create --yes --quiet --no-deps --prefix "$prefix/conda" --channel conda-forge \
-    {rust,rust-std-{x86_64-unknown-linux-gnu,aarch64-apple-darwin}}=1.96.0
 }

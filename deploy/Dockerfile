@@ -17,11 +17,10 @@
 
 # Its Debian release must not be older than that of RUST_IMAGE: the binaries are linked against that glibc.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian13:nonroot
-ARG RUST_IMAGE=docker.io/library/rust:1.95-trixie
-# Base of images with Python: Debian or Ubuntu, for its package python3-grpcio.
-ARG DEBIAN_IMAGE=docker.io/library/debian:trixie-slim
+ARG RUST_IMAGE=docker.io/library/rust:1.100-trixie
+ARG PYTHON_IMAGE=docker.io/library/python:3.15-slim-trixie
 # The workspace's version.
-ARG VERSION=0.5.0
+ARG VERSION=0.6.0-dev
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src
@@ -102,17 +101,15 @@ STOPSIGNAL SIGTERM
 ENTRYPOINT ["/key-value"]
 
 # The ledger of sdk/examples, in Python.
-FROM ${DEBIAN_IMAGE} AS ledger
+FROM ${PYTHON_IMAGE} AS ledger
 ARG VERSION
 LABEL org.opencontainers.image.title="ledger" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="Replicated ledger in Python, an example of a state machine of the Raft Log Replicator" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY LICENSE /usr/share/doc/raftlog/
-RUN apt-get update \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends python3-minimal python3-grpcio \
-    && rm -rf /var/lib/apt/lists/*
-COPY sdk/python/src/raftlog /ledger/raftlog
+COPY sdk/python /sdk
+RUN python3 -m pip install --quiet --no-cache-dir --root-user-action=ignore /sdk && rm -r /sdk
 COPY sdk/examples/ledger/ledger.py sdk/examples/ledger/commands.py /ledger/
 # Python cannot write compiled files at runtime, as the user may not write to this directory.
 RUN python3 -m compileall -q /ledger

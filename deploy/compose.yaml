@@ -3,7 +3,8 @@
 #   docker compose -f deploy/compose.yaml up --build
 #
 # Nodes listen on ports 5001 to 5005 and replicators on 6001 to 6005, also at 127.0.0.1 of this host, so that raftctl works with its
-# defaults. Other hosts cannot connect: this cluster has neither TLS nor access rules.
+# defaults. This cluster has neither TLS nor access rules, as RAFT_INSECURE and REPLICATOR_INSECURE say. So publish its ports only at
+# 127.0.0.1, where other hosts cannot connect.
 name: raft
 
 # Only node1 and q4node1 build the two images, because builds of the same tag can collide. The other services use these images, and must
@@ -37,6 +38,7 @@ services:
     build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-node}
     environment:
       RAFT_ID: "1"
+      RAFT_INSECURE: "true"
       RAFT_LISTEN: 0.0.0.0:5001
       RAFT_HTTP_LISTEN: 0.0.0.0:8001
       RAFT_PEERS: *peers
@@ -52,6 +54,7 @@ services:
     <<: *node
     environment:
       RAFT_ID: "2"
+      RAFT_INSECURE: "true"
       RAFT_LISTEN: 0.0.0.0:5002
       RAFT_HTTP_LISTEN: 0.0.0.0:8002
       RAFT_PEERS: *peers
@@ -67,6 +70,7 @@ services:
     <<: *node
     environment:
       RAFT_ID: "3"
+      RAFT_INSECURE: "true"
       RAFT_LISTEN: 0.0.0.0:5003
       RAFT_HTTP_LISTEN: 0.0.0.0:8003
       RAFT_PEERS: *peers
@@ -82,6 +86,7 @@ services:
     <<: *node
     environment:
       RAFT_ID: "4"
+      RAFT_INSECURE: "true"
       RAFT_LISTEN: 0.0.0.0:5004
       RAFT_HTTP_LISTEN: 0.0.0.0:8004
       RAFT_PEERS: *peers
@@ -97,6 +102,7 @@ services:
     <<: *node
     environment:
       RAFT_ID: "5"
+      RAFT_INSECURE: "true"
       RAFT_LISTEN: 0.0.0.0:5005
       RAFT_HTTP_LISTEN: 0.0.0.0:8005
       RAFT_PEERS: *peers
@@ -114,6 +120,7 @@ services:
     environment:
       RAFT_ID: "1"
       RAFT_REPLICATOR_NAME: q4node1
+      REPLICATOR_INSECURE: "true"
       REPLICATOR_LISTEN: 0.0.0.0:6001
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9001
     ports: ["127.0.0.1:6001:6001", "127.0.0.1:9001:9001"]
@@ -124,6 +131,7 @@ services:
     environment:
       RAFT_ID: "2"
       RAFT_REPLICATOR_NAME: q4node2
+      REPLICATOR_INSECURE: "true"
       REPLICATOR_LISTEN: 0.0.0.0:6002
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9002
     ports: ["127.0.0.1:6002:6002", "127.0.0.1:9002:9002"]
@@ -134,6 +142,7 @@ services:
     environment:
       RAFT_ID: "3"
       RAFT_REPLICATOR_NAME: q4node3
+      REPLICATOR_INSECURE: "true"
       REPLICATOR_LISTEN: 0.0.0.0:6003
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9003
     ports: ["127.0.0.1:6003:6003", "127.0.0.1:9003:9003"]
@@ -144,6 +153,7 @@ services:
     environment:
       RAFT_ID: "4"
       RAFT_REPLICATOR_NAME: q4node4
+      REPLICATOR_INSECURE: "true"
       REPLICATOR_LISTEN: 0.0.0.0:6004
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9004
     ports: ["127.0.0.1:6004:6004", "127.0.0.1:9004:9004"]
@@ -154,6 +164,7 @@ services:
     environment:
       RAFT_ID: "5"
       RAFT_REPLICATOR_NAME: q4node5
+      REPLICATOR_INSECURE: "true"
       REPLICATOR_LISTEN: 0.0.0.0:6005
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9005
     ports: ["127.0.0.1:6005:6005", "127.0.0.1:9005:9005"]

@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
 # Only the Deployment mounts the token.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
   name: raftclusters.raftlog.io
 spec:
   group: raftlog.io
@@ -85,17 +85,19 @@ spec:
                 type: string
             type: object
           spec:
+            default: {}
             description: 'A replicated operation log: Raft nodes, each with a replicator
               that executes committed operations.'
             properties:
               access:
-                description: Permissions of clients. By default, every client may
-                  do everything.
+                description: |-
+                  Permissions of clients. Without this field and tls.clients: Require, every ServiceAccount of the cluster's namespace may submit, read
+                  and consume, and nobody else may do anything. A cluster that the operator has found open stays open until anonymous is set.
                 properties:
                   anonymous:
-                    description: 'Permissions of clients that do not authenticate.
-                      By default they have all but erase, and with tls.clients: Require
-                      none.'
+                    description: |-
+                      Permissions of clients that do not authenticate. By default they have none, except in a cluster that the operator has found
+                      open: there they have all but erase until this field or tls.clients: Require is set.
                     items:
                       enum:
                       - submit
@@ -151,14 +153,15 @@ spec:
                               minLength: 1
                               type: string
                             serviceAccount:
-                              description: 'A ServiceAccount of Kubernetes, whose
-                                token the client sends: NAMESPACE/NAME.'
+                              description: |-
+                                A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME, or NAMESPACE/* for all of a namespace except that of
+                                the cluster's web UI.
                               maxLength: 317
                               type: string
                               x-kubernetes-validations:
-                              - message: 'serviceAccount in access.rules must be NAMESPACE/NAME:
-                                  write for example shop/checkout'
-                                rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                              - message: 'serviceAccount in access.rules must be NAMESPACE/NAME
+                                  or NAMESPACE/*: write for example shop/checkout'
+                                rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/([*]|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$')
                             uri:
                               description: A URI in the client's certificate, such
                                 as `spiffe://example.com/checkout`.
@@ -232,14 +235,15 @@ spec:
                               minLength: 1
                               type: string
                             serviceAccount:
-                              description: 'A ServiceAccount of Kubernetes, whose
-                                token the client sends: NAMESPACE/NAME.'
+                              description: |-
+                                A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME, or NAMESPACE/* for all of a namespace except that of
+                                the cluster's web UI.
                               maxLength: 317
                               type: string
                               x-kubernetes-validations:
-                              - message: 'serviceAccount in access.rules must be NAMESPACE/NAME:
-                                  write for example shop/checkout'
-                                rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                              - message: 'serviceAccount in access.rules must be NAMESPACE/NAME
+                                  or NAMESPACE/*: write for example shop/checkout'
+                                rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/([*]|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$')
                             uri:
                               description: A URI in the client's certificate, such
                                 as `spiffe://example.com/checkout`.
@@ -1378,8 +1382,8 @@ spec:
                 type: object
               allowErasure:
                 description: |-
-                  Whether clients can erase operations while the cluster runs. This needs replicator.retention.all and the executor none. With access,
-                  a client also needs the permission erase. A change restarts the pods.
+                  Whether clients can erase operations while the cluster runs. This excludes a cap in replicator.retention, and the executors http,
+                  exec and stateMachine. A client also needs the permission erase, unless the cluster is open. A change restarts the pods.
                 type: boolean
               archive:
                 description: The continuous archive of operations in an object store,
@@ -1394,15 +1398,20 @@ spec:
                     - message: archive.endpoint must begin with https:// or http://
                       rule: self.matches('^(https?://[^@?# ]+)?$')
                   eraseAfter:
-                    description: |-
-                      How long the archive keeps the data of erased operations, so that a restore can undo a mistaken erasure; m is minutes. The default
-                      is 7d.
+                    description: How long the archive keeps the data of erased operations,
+                      so that a restore can undo a mistaken erasure. The default is
+                      7d.
                     maxLength: 6
                     type: string
                     x-kubernetes-validations:
                     - message: archive.eraseAfter must be a whole number of s, m,
                         h or d, such as 7d
                       rule: self.matches('^(0|[1-9][0-9]{0,4})(s|m|h|d)$')
+                    - message: 'm in archive.eraseAfter would be minutes, not months:
+                        write for example 4320h for six months, or 360s for six minutes'
+                      optionalOldSelf: true
+                      rule: '!self.endsWith(''m'') || (oldSelf.hasValue() && oldSelf.value()
+                        == self)'
                   flushInterval:
                     default: 60s
                     description: The longest time until a committed operation is in
@@ -1417,14 +1426,18 @@ spec:
                   keep:
                     default: 30d
                     description: The cluster can be restored as it was at any time
-                      within this period, such as 30d; m is minutes. Older objects
-                      are deleted.
+                      within this period, such as 30d. Older objects are deleted.
                     maxLength: 6
                     type: string
                     x-kubernetes-validations:
                     - message: archive.keep must be a whole number of m, h or d, such
                         as 30d
                       rule: self.matches('^[1-9][0-9]{0,4}(m|h|d)$')
+                    - message: 'm in archive.keep would be minutes, not months: write
+                        for example 4320h for six months, or 1h for an hour'
+                      optionalOldSelf: true
+                      rule: '!self.endsWith(''m'') || (oldSelf.hasValue() && oldSelf.value()
+                        == self)'
                   secretName:
                     description: The Secret with the environment variables for the
                       store, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
@@ -1513,9 +1526,9 @@ spec:
                           rule: (has(self.subjects) && self.subjects.size() > 0) ||
                             (has(self.indexes) && self.indexes.size() > 0)
                       ignoreErasures:
-                        description: |-
-                          The indexes of `$erase` operations that the restore undoes. This works until archive.eraseAfter of the archived cluster has passed.
-                          Nodes before version 0.4.0 refuse it.
+                        description: The indexes of `$erase` operations that the restore
+                          undoes. This works until archive.eraseAfter of the archived
+                          cluster has passed.
                         items:
                           format: int64
                           minimum: 1
@@ -1524,9 +1537,9 @@ spec:
                         type: array
                         x-kubernetes-list-type: atomic
                       ignoreExpiry:
-                        description: |-
-                          The restore brings back expired operations, so the volumes need room for them. Correct `expire` too, or they expire again. Nodes
-                          before version 0.5.0 refuse it.
+                        description: The restore brings back expired operations, so
+                          the volumes need room for them. Correct `expire` too, or
+                          they expire again.
                         type: boolean
                       secretName:
                         description: The Secret with the environment variables for
@@ -1742,14 +1755,15 @@ spec:
                     use the field for that setting, such as log.level for RUST_LOG'
                   rule: self.all(variable, !(variable.name in ['LOG_FORMAT', 'POD_NAME',
                     'RAFT_ADVERTISE', 'RAFT_CORS_ORIGINS', 'RAFT_DATA_DIR', 'RAFT_ELECTION_TIMEOUT',
-                    'RAFT_HEARTBEAT_INTERVAL', 'RAFT_HTTP_API', 'RAFT_HTTP_API_HOSTS',
-                    'RAFT_HTTP_LISTEN', 'RAFT_ID', 'RAFT_LISTEN', 'RAFT_PEERS', 'RAFT_PEER_LISTEN',
-                    'RAFT_REPLICATOR', 'RAFT_SNAPSHOT_EVERY_BYTES', 'RAFT_SNAPSHOT_EVERY_OPERATIONS',
-                    'REPLICATE_LISTEN', 'REPLICATOR_ATTEMPTS_MAX', 'REPLICATOR_ATTEMPT_TIMEOUT',
-                    'REPLICATOR_BATCH', 'REPLICATOR_DATA_DIR', 'REPLICATOR_EXECUTE_ON',
-                    'REPLICATOR_EXECUTOR', 'REPLICATOR_EXEC_COMMAND', 'REPLICATOR_EXEC_MODE',
-                    'REPLICATOR_HTTP_CA', 'REPLICATOR_HTTP_CONTENT_TYPE', 'REPLICATOR_HTTP_HEADERS',
-                    'REPLICATOR_HTTP_IDEMPOTENCY_KEY', 'REPLICATOR_HTTP_LISTEN', 'REPLICATOR_HTTP_SIGNING_SECRET_FILE',
+                    'RAFT_EXPIRE_FILE', 'RAFT_HEARTBEAT_INTERVAL', 'RAFT_HTTP_API',
+                    'RAFT_HTTP_API_HOSTS', 'RAFT_HTTP_LISTEN', 'RAFT_ID', 'RAFT_LISTEN',
+                    'RAFT_PEERS', 'RAFT_PEER_LISTEN', 'RAFT_REPLICATOR', 'RAFT_SNAPSHOT_EVERY_BYTES',
+                    'RAFT_SNAPSHOT_EVERY_OPERATIONS', 'REPLICATE_LISTEN', 'REPLICATOR_ATTEMPTS_MAX',
+                    'REPLICATOR_ATTEMPT_TIMEOUT', 'REPLICATOR_BATCH', 'REPLICATOR_DATA_DIR',
+                    'REPLICATOR_EXECUTE_ON', 'REPLICATOR_EXECUTOR', 'REPLICATOR_EXEC_COMMAND',
+                    'REPLICATOR_EXEC_MODE', 'REPLICATOR_HTTP_CA', 'REPLICATOR_HTTP_CONTENT_TYPE',
+                    'REPLICATOR_HTTP_HEADERS', 'REPLICATOR_HTTP_IDEMPOTENCY_KEY',
+                    'REPLICATOR_HTTP_LISTEN', 'REPLICATOR_HTTP_SIGNING_SECRET_FILE',
                     'REPLICATOR_HTTP_TOKEN_FILE', 'REPLICATOR_HTTP_URL', 'REPLICATOR_LISTEN',
                     'REPLICATOR_ON_FAILURE', 'REPLICATOR_PARALLEL', 'REPLICATOR_PARKED_MAX',
                     'REPLICATOR_PARK_AFTER', 'REPLICATOR_RETAIN_AGE', 'REPLICATOR_RETAIN_BYTES',
@@ -1757,14 +1771,16 @@ spec:
                     'RUST_LOG']))
               expire:
                 description: |-
-                  Rules that remove the operations of a prefix at an age. All other subjects are kept. This needs replicator.retention.all and the
-                  executor none. A change restarts the pods, and a new or shorter rule acts an hour later.
+                  Rules that remove the operations of a prefix at an age. All other subjects are kept. This excludes a cap in
+                  replicator.retention. A change restarts no pod. A removed or longer rule applies within seconds, and a new or shorter one an hour
+                  later.
                 items:
                   description: A rule by which the operations of a prefix expire.
                   properties:
                     after:
                       description: The age at which an operation expires, unless a
-                        consumer has yet to handle it, such as 7d; m is minutes.
+                        consumer has yet to handle it, such as 7d. Write minutes as
+                        seconds.
                       maxLength: 8
                       type: string
                       x-kubernetes-validations:
@@ -1813,6 +1829,15 @@ spec:
                 - message: 'the prefixes in expire may not overlap, as jobs/ and jobs/mail/
                     do: give each subject at most one rule'
                   rule: self.all(one, self.exists_one(other, other.prefix.startsWith(one.prefix)))
+                - message: 'm in an age of expire would be minutes, not months: write
+                    for example 180d for six months, or 360s for six minutes'
+                  optionalOldSelf: true
+                  rule: self.all(one, !(one.after.endsWith('m') || (has(one.atLatest)
+                    && one.atLatest.endsWith('m'))) || false) || oldSelf.hasValue()
+                - message: 'm in an age of expire would be minutes, not months: write
+                    for example 180d for six months, or 360s for six minutes'
+                  rule: self.all(one, !(one.after.endsWith('m') || (has(one.atLatest)
+                    && one.atLatest.endsWith('m'))) || one in oldSelf)
               hibernate:
                 description: |-
                   While this is true, all pods are stopped, also those of the cluster's RaftConsumers. Volumes and members stay. The archiver catches
@@ -1901,7 +1926,8 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   replicator:
-                    description: Image with raft-replicator.
+                    description: Image with raft-replicator, of the same version as
+                      the node.
                     maxLength: 512
                     minLength: 1
                     nullable: true
@@ -2103,8 +2129,9 @@ spec:
                     - leader
                     type: string
                   executor:
-                    description: 'The executor: exactly one of log, none, http, exec
-                      and stateMachine. The default is log.'
+                    description: |-
+                      The executor: exactly one of log, none, http, exec and stateMachine. Without it, replicators print no data of an event with
+                      a subject. To end http, exec or stateMachine, name another executor, such as none.
                     properties:
                       exec:
                         description: Runs a command in the replicator's container.
@@ -2393,12 +2420,12 @@ spec:
                         - url
                         type: object
                       log:
-                        description: Prints each operation to the replicator's log.
+                        description: Prints each operation, with all its data, to
+                          the replicator's log.
                         type: object
                       none:
-                        description: 'Counts each operation as executed, and prints
-                          none: for an event store. Replicators of version 0.2.0 refuse
-                          to start with it.'
+                        description: Counts each operation as executed, and prints
+                          nothing.
                         type: object
                       stateMachine:
                         description: Applies each operation to a state machine in
@@ -2866,7 +2893,7 @@ spec:
                               rule: '!(self in [5001, 5002, 6001, 8001, 9001])'
                           replay:
                             description: |-
-                              With replicator.retention.all: the state machine of a new member or of a restored cluster applies every operation from the first,
+                              Without a cap in replicator.retention: the state machine of a new member or of a restored cluster applies every operation from the first,
                               instead of starting from the newest snapshot.
                             nullable: true
                             type: boolean
@@ -3184,14 +3211,14 @@ spec:
                     x-kubernetes-validations:
                     - message: 'replicator.executor must name exactly one executor:
                         keep one of log, http, exec and stateMachine, or none: {},
-                        and remove the others (in a merge patch by null); for log,
-                        write log: {}, or leave executor out'
+                        and remove the others (in a merge patch by null); for the
+                        default, leave executor out'
                       rule: '[has(self.log), has(self.none), has(self.http), has(self.exec),
                         has(self.stateMachine)].filter(given, given).size() == 1'
                   retention:
                     description: |-
-                      How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
-                      Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
+                      A cap on the history. By default there is none, and every operation is kept. Of several limits, the one that is reached first
+                      applies. A cap excludes schedules, expiry and erasure.
                     properties:
                       age:
                         description: The age of operations, such as 24h.
@@ -3202,10 +3229,16 @@ spec:
                         x-kubernetes-validations:
                         - message: replicator.retention.age must be at least 1s
                           rule: duration(self) >= duration('1s')
+                        - message: 'm in replicator.retention.age would be minutes,
+                            not months: write for example 4320h for six months, or
+                            360s for six minutes'
+                          optionalOldSelf: true
+                          rule: '!self.endsWith(''m'') || (oldSelf.hasValue() && oldSelf.value()
+                            == self)'
                       all:
                         description: |-
-                          Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
-                          Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
+                          false caps the history at a quarter of the volume, at most 4 GiB. true keeps every operation, as the default does, and also makes
+                          the executor of a new member execute all of them. Only false, or a limit, ends true: removing the field does not.
                         type: boolean
                       bytes:
                         description: The total size of operations, such as 256Mi.
@@ -4082,7 +4115,7 @@ spec:
                     default: Require
                     description: |-
                       Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a
-                      restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
+                      restart. Allow accepts plaintext, too.
                     enum:
                     - "Off"
                     - Allow
@@ -4578,8 +4611,9 @@ spec:
                       properties:
                         filling:
                           default: false
-                          description: Whether it has reached 80 percent, and has
-                            not fallen below 75 percent since.
+                          description: Whether its node expects it to be full soon,
+                            or it has reached 80 percent and has not fallen below
+                            75 percent since.
                           type: boolean
                         usedPercent:
                           description: Used bytes in percent; updated at most every
@@ -4609,7 +4643,9 @@ spec:
                               format: int64
                               type: integer
                             message:
-                              description: The cause, in one line.
+                              description: Where to find the error, which may quote
+                                an operation; or how the container of the state machine
+                                has ended.
                               type: string
                             since:
                               description: Time of this operation's first failure.
@@ -4738,8 +4774,6 @@ spec:
                 nullable: true
                 type: string
             type: object
-        required:
-        - spec
         title: RaftCluster
         type: object
         x-kubernetes-validations:
@@ -4755,25 +4789,45 @@ spec:
         - message: 'bootstrap cannot be added, as it is for the first start: create
             a new RaftCluster'
           rule: '!has(self.spec.bootstrap) || has(oldSelf.spec.bootstrap)'
-        - message: 'access.prefixRules limit nobody while clients without an identity
-            may do everything: set access.anonymous, for example to [], or tls.clients:
+        - message: 'access.prefixRules need a spec that says what clients without
+            an identity may do: set access.anonymous, for example to [], or tls.clients:
             Require'
           rule: '!has(self.spec.access) || !has(self.spec.access.prefixRules) || self.spec.access.prefixRules.size()
             == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)'
-        - message: 'allowErasure needs a cluster that keeps every operation and executes
-            none: set replicator.retention.all to true, and replicator.executor to
-            none: {}'
-          rule: '!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator)
-            && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all)
-            && self.spec.replicator.retention.all && has(self.spec.replicator.executor)
-            && has(self.spec.replicator.executor.none))'
-        - message: 'expire needs a cluster that keeps every operation and executes
-            none: set replicator.retention.all to true, and replicator.executor to
-            none: {}'
-          rule: '!has(self.spec.expire) || self.spec.expire.size() == 0 || (has(self.spec.replicator)
-            && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all)
-            && self.spec.replicator.retention.all && has(self.spec.replicator.executor)
-            && has(self.spec.replicator.executor.none))'
+        - message: 'allowErasure cannot be combined with a cap on the history: remove
+            it, or remove replicator.retention'
+          rule: '!has(self.spec.allowErasure) || !self.spec.allowErasure || !has(self.spec.replicator)
+            || !has(self.spec.replicator.retention) || !(has(self.spec.replicator.retention.operations)
+            || has(self.spec.replicator.retention.age) || has(self.spec.replicator.retention.bytes)
+            || (has(self.spec.replicator.retention.all) && !self.spec.replicator.retention.all))'
+        - message: 'expire cannot be combined with a cap on the history: remove it,
+            or remove replicator.retention'
+          rule: '!has(self.spec.expire) || self.spec.expire.size() == 0 || !has(self.spec.replicator)
+            || !has(self.spec.replicator.retention) || !(has(self.spec.replicator.retention.operations)
+            || has(self.spec.replicator.retention.age) || has(self.spec.replicator.retention.bytes)
+            || (has(self.spec.replicator.retention.all) && !self.spec.replicator.retention.all))'
+        - message: 'a prefix in expire has no final separator, so it also matches
+            longer names, as job matches jobless/1: write for example jobs/, or mean
+            it by adding RAFT_FORCE_EXPIRE with the value true to env'
+          optionalOldSelf: true
+          rule: '!has(self.spec.expire) || (has(self.spec.env) && self.spec.env.exists(one,
+            one.name == ''RAFT_FORCE_EXPIRE'' && has(one.value) && one.value == ''true''))
+            || self.spec.expire.all(one, one.prefix.matches(''[[:punct:] ]$'') ||
+            false) || oldSelf.hasValue()'
+        - message: 'a prefix in expire has no final separator, so it also matches
+            longer names, as job matches jobless/1: write for example jobs/, or mean
+            it by adding RAFT_FORCE_EXPIRE with the value true to env'
+          rule: '!has(self.spec.expire) || (has(self.spec.env) && self.spec.env.exists(one,
+            one.name == ''RAFT_FORCE_EXPIRE'' && has(one.value) && one.value == ''true''))
+            || self.spec.expire.all(one, one.prefix.matches(''[[:punct:] ]$'') ||
+            (has(oldSelf.spec.expire) && oldSelf.spec.expire.exists(old, old.prefix
+            == one.prefix)))'
+        - message: 'allowErasure cannot be combined with the executors http, exec
+            and stateMachine, as they keep copies that an erasure does not reach:
+            remove it, or set replicator.executor to none: {}'
+          rule: '!has(self.spec.allowErasure) || !self.spec.allowErasure || !has(self.spec.replicator)
+            || !has(self.spec.replicator.executor) || has(self.spec.replicator.executor.none)
+            || has(self.spec.replicator.executor.log)'
         - message: 'bootstrap cannot change once the cluster is formed, as it is for
             the first start: undo the change. A new restore would lose every operation
             that the archive lacks: only if you can give these up, delete the RaftCluster
@@ -4833,7 +4887,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
   name: raftconsumers.raftlog.io
 spec:
   group: raftlog.io
@@ -5996,7 +6050,7 @@ spec:
               attemptTimeout:
                 description: |-
                   The cluster ends a lease that has made no progress for this long, and counts a failed attempt; at most 24h. Choose more than
-                  http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it. It needs feature level 5.
+                  http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it.
                 maxLength: 10
                 type: string
                 x-kubernetes-validations:
@@ -6027,7 +6081,7 @@ spec:
               delay:
                 description: |-
                   No operation is delivered before its time plus this delay, such as 30m or 7d; at most 400d. Without this field, the consumer keeps
-                  the delay that it has: 0s removes it. It needs feature level 5.
+                  the delay that it has: 0s removes it.
                 maxLength: 10
                 type: string
                 x-kubernetes-validations:
@@ -6323,7 +6377,7 @@ spec:
               maxLeases:
                 description: |-
                   The most queues that all pods together deliver at a time. Without this field, the consumer keeps the limit that it has: 0 removes
-                  it. It needs feature level 6.
+                  it.
                 format: int32
                 maximum: 1000000
                 minimum: 0
@@ -6331,7 +6385,7 @@ spec:
               maxRate:
                 description: |-
                   The most operations that all pods together deliver, retries included, such as 100/s, 30/m or 1000/h. Without this field, the
-                  consumer keeps the limit that it has: 0/s removes it. It needs feature level 6.
+                  consumer keeps the limit that it has: 0/s removes it.
                 maxLength: 32
                 type: string
                 x-kubernetes-validations:
@@ -6788,7 +6842,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
 rules:
   - apiGroups: [raftlog.io]
     resources: [raftclusters, raftconsumers]
@@ -6862,7 +6916,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -6879,7 +6933,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 # Whoever writes one of these runs pods with the Secrets of its namespace, and by a RaftConsumer with any of its ServiceAccounts. So these
 # rules are only for roles that may write Deployments.
@@ -6901,7 +6955,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -6923,7 +6977,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -6944,7 +6998,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -6965,7 +7019,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0-dev"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -6980,7 +7034,7 @@ spec:
         app.kubernetes.io/instance: raft-operator
         app.kubernetes.io/name: raft-operator
         app.kubernetes.io/part-of: raft-log-replicator
-        app.kubernetes.io/version: 0.5.0
+        app.kubernetes.io/version: 0.6.0-dev
     spec:
       serviceAccountName: raft-operator
       automountServiceAccountToken: true
@@ -6995,13 +7049,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "raft-operator:0.5.0"
+          image: "raft-operator:0.6.0-dev"
           imagePullPolicy: IfNotPresent
           args:
             - --leader-elect
             - "--http-listen=[::]:8080"
-            - --default-node-image=raft-node:0.5.0
-            - --default-replicator-image=raft-replicator:0.5.0
+            - --default-node-image=raft-node:0.6.0-dev
+            - --default-replicator-image=raft-replicator:0.6.0-dev
             - --certificates=true
             - --log-format=plain
           env:

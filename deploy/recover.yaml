@@ -20,10 +20,9 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: recover
-      image: raft-node:0.5.0
+      image: raft-node:0.6.0-dev
       # Without --yes, it reports what it would do, changes nothing, and exits with code 2.
       args: [recover, --data-dir=/var/lib/raftlog, --as-single-voter]
-      # Images before version 0.4 ignore the variable, and would refuse the flag.
       env:
         - {name: RAFT_REPLICATOR_DATA_DIR, value: /var/lib/replicator}
       securityContext:

@@ -31,7 +31,7 @@ spec:
         - {name: backup, mountPath: /backup}
     # A corrupt backup ends the pod before the volume is changed.
     - name: check
-      image: raft-node:0.5.0
+      image: raft-node:0.6.0-dev
       command: [/raftctl, snapshot, inspect, /backup/backup.snapshot]
       securityContext: *restricted
       volumeMounts: *directories
@@ -52,7 +52,7 @@ spec:
       volumeMounts: *directories
   containers:
     - name: restore
-      image: raft-node:0.5.0
+      image: raft-node:0.6.0-dev
       command: [/raftctl, snapshot, restore, /backup/backup.snapshot, --data-dir=/volume/node, --id=1, --yes]
       securityContext: *restricted
       volumeMounts: *directories

@@ -42,8 +42,8 @@ class Selection(unittest.TestCase):
             change = plan.git_files("ls-files", "--", directory)
             return [part.name for part in PARTS if part.distance(change) != UNRELATED]
 
-        self.assertEqual(affected("sdk/java"), ["external:java", "release"])
-        self.assertEqual(affected("sdk/java/tests"), ["external:java"])
+        self.assertEqual(affected("sdk/java"), ["external:java", "kubernetes:sdks,strangers", "release"])
+        self.assertEqual(affected("sdk/java/tests"), ["external:java", "kubernetes:sdks,strangers"])
 
     def test_a_file_belongs_to_its_innermost_crate(self) -> None:
         crates = {

@@ -12,6 +12,7 @@ FILES = {
     "Cargo.toml": '[package]\nname = "small"\nedition = "2024"\n[dependencies]\nitoa = "1"\n',
     "src/lib.rs": "",
     "input": "",
+    "tests/released/last": "",
     ".ci/parts.toml": "[check]\nminutes = 1\ninputs = ['input']\n",
     ".ci/suites.sh": 'can_run_here() { true; }\nstep_check() { eval "$CHECK"; echo checked; }\n',
 }
@@ -35,7 +36,7 @@ class Run(unittest.TestCase):
         self.shell("git -c user.name=test -c user.email=test@localhost commit -m First")
 
     def write(self, name, text):
-        (self.checkout / name).parent.mkdir(exist_ok=True)
+        (self.checkout / name).parent.mkdir(parents=True, exist_ok=True)
         (self.checkout / name).write_text(text)
 
     def shell(self, command, code=0):

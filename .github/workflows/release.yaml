@@ -25,7 +25,7 @@ jobs:
     timeout-minutes: 360
     container:
       # The oldest Debian release that the packages run on.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The script builds images, and runs the demo in namespaces.
       options: --privileged
       volumes:
@@ -49,7 +49,12 @@ jobs:
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: ./.github/actions/python
       - run: .ci/publish
         env:
           GH_TOKEN: ${{ github.token }}
@@ -66,6 +71,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: .ci/run site
         env:
           CI_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}

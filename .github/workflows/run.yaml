@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests create network namespaces and file systems, and enter the networks of kind's nodes.
       options: --privileged --pid=host
       volumes:
@@ -33,7 +33,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # Released versions are built from the history.
+          # The last release is built from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-go@v6
@@ -42,14 +42,12 @@ jobs:
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          # The last version is the default.
-          java-version: |
-            25
-            17
+          java-version: 25
+      - uses: ./.github/actions/python
       - uses: Swatinem/rust-cache@v2
         if: inputs.cache != ''
         with:

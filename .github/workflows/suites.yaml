@@ -17,7 +17,7 @@ jobs:
       cache: dev
   select:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       parts: ${{ steps.select.outputs.parts }}
     steps:
@@ -25,6 +25,7 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: ./.github/actions/python
       - id: select
         run: |
           git config --global safe.directory '*'

@@ -2,8 +2,8 @@ apiVersion: v2
 name: raft-operator
 description: Operator of the Raft Log Replicator, a replicated operation log for any application on Kubernetes
 type: application
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0-dev
+appVersion: 0.6.0-dev
 icon: "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 8 8' fill='%232563eb'%3E%3Cpath d='M0 0h8v2H0zM0 3h8v2H0zM0 6h8v2H0z'/%3E%3C/svg%3E"
 # lifecycle.preStop.sleep, which pods of a RaftCluster use, is on by default from here on.
 kubeVersion: ">=1.30.0-0"

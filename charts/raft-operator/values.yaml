@@ -35,6 +35,7 @@ aggregatedRoles: null
 tls:
   # Whether nodes use mTLS between them. For their certificates, the operator may get, create and patch Secrets in the namespaces that it
   # manages. With false, it may not: before, set tls.peers and tls.clients of all RaftClusters to Off, and wait until their status shows it.
+  # No client can authenticate then, so every RaftCluster needs access.anonymous.
   enabled: true
 
 # Resources of the operator's container.

@@ -15,18 +15,25 @@ local is_waiting = (conditions.Degraded or {}).reason == "Unschedulable"
 -- The outage of a consumer's endpoint must not fail a sync either. The message still tells of it.
 local is_consumer = obj.kind == "RaftConsumer"
 
+local function is_true(kind)
+  return (conditions[kind] or {}).status == "True"
+end
+
+-- A sync waits for Healthy or Degraded, and Argo CD begins no other meanwhile. So a state that only the next commit ends is never
+-- Suspended or Progressing.
+local is_well = (is_true("Ready") or is_true("Hibernated")) and not is_true("Degraded")
+
 -- The first true condition decides.
 for _, rule in ipairs({
   {"Stalled", "Degraded"},
-  {"ReconciliationPaused", "Suspended"},
+  {"ReconciliationPaused", is_well and "Healthy" or "Degraded"},
   {"Reconciling", "Progressing"},
   {"Degraded", is_consumer and "Healthy" or is_waiting and "Progressing" or "Degraded"},
-  {"Hibernated", "Suspended"},
+  {"Hibernated", "Healthy"},
   {"Ready", "Healthy"},
 }) do
-  local condition = conditions[rule[1]]
-  if condition ~= nil and condition.status == "True" then
-    return {status = rule[2], message = condition.message}
+  if is_true(rule[1]) then
+    return {status = rule[2], message = conditions[rule[1]].message}
   end
 end
 return {status = "Progressing", message = (conditions.Ready or {}).message or "it is not ready"}

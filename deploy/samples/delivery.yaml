@@ -7,6 +7,7 @@ kind: RaftCluster
 metadata:
   name: delivery
 spec:
+  # Without access, the pods of this namespace may submit, read and consume: see minimal.yaml.
   replicas: 3
   replicator:
     # One replicator sends each operation. The parked operations survive failovers.

@@ -5,9 +5,9 @@ metadata:
   name: demo
 spec:
   replicas: 5
-  # Every client that reaches it may submit and read, as curl does in the README; minimal.yaml requires TLS and a permission instead.
-  # raftctl in the pods has all permissions.
-  access: {anonymous: [submit, read]}
+  # This cluster is open, so that the commands of the README work: every pod of every namespace may submit, read and consume. Put no real
+  # data into it. All other samples are closed: start from minimal.yaml. raftctl in the pods has all permissions.
+  access: {anonymous: [submit, read, consume]}
   storage:
     size: 256Mi
     retention:

@@ -32,15 +32,12 @@ spec:
           containers:
             - name: erase
               # Use the image in status.images.node of the RaftCluster.
-              image: raft-node:0.5.0
+              image: raft-node:0.6.0-dev
               # The Job ends once the erasure is committed. The alert RaftErasureUnfinished reports a member that does not carry it out.
-              # Add --original-time if visits were imported, because those have the time of the import.
               command: [/raftctl, erase, --prefix=visits/, --before=30d, --yes]
               env:
                 - {name: RAFTCTL_ENDPOINTS, value: "events:5001"}
                 - {name: RAFTCTL_REPLICATORS, value: "events:6001"}
-                - {name: RAFTCTL_CACERT, value: /etc/raftlog/access/ca.crt}
-                - {name: RAFTCTL_TOKEN_FILE, value: /etc/raftlog/access/token}
               resources:
                 requests: {cpu: 10m, memory: 32Mi}
               securityContext:
@@ -48,7 +45,7 @@ spec:
                 readOnlyRootFilesystem: true
                 capabilities: {drop: [ALL]}
               volumeMounts:
-                - {name: access, mountPath: /etc/raftlog/access, readOnly: true}
+                - {name: access, mountPath: /var/run/secrets/raftlog.io, readOnly: true}
           volumes:
             - name: access
               projected:

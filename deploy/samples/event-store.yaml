@@ -5,16 +5,11 @@ metadata:
   name: events
 spec:
   replicas: 3
-  replicator:
-    # The default executor would print every operation to the log of every pod. Images of 0.2.0 refuse this one.
-    executor: {none: {}}
-    # Set this from the start: operations that were dropped before do not come back.
-    retention: {all: true}
   storage:
     # Each volume holds one compressed copy of the history: see docs/operating/disks.md. Full volumes refuse submissions, so choose a
     # storage class with allowVolumeExpansion, and set maxSize to let them grow by themselves.
     size: 10Gi
-  # Operations record the ServiceAccount of their submitter.
+  # Clients mount the volume of docs/operating/kubernetes-tls.md. Operations record the ServiceAccount of their submitter.
   tls: {clients: Require}
   access:
     rules:

@@ -3,7 +3,7 @@
 #
 #   FROM debian:trixie-slim
 #   RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/*
-#   COPY --from=raft-replicator:0.5.0 /raft-replicator /
+#   COPY --from=raft-replicator:0.6.0-dev /raft-replicator /
 #   USER 65532:65532
 #   ENTRYPOINT ["/raft-replicator"]
 apiVersion: raftlog.io/v1alpha1
@@ -15,7 +15,7 @@ spec:
   # Clients need TLS and a permission. raftctl in the pods has all permissions.
   tls: {clients: Require}
   image:
-    replicator: my-replicator:0.5.0
+    replicator: my-replicator:0.6.0-dev
   storage:
     size: 256Mi
     retention:

@@ -25,9 +25,9 @@ spec:
           # An operation that the endpoint rejects permanently (status 400) is recorded next to the replicator's data and skipped. With
           # Stop, the default, execution would stop there.
           onFailure: Skip
-    # By default, every replicator sends each operation: the endpoint receives it three times with the same Idempotency-Key. With leader,
-    # only the leader's replicator sends it, and repeats it only after a failure.
-    #executeOn: leader
+    # With everyNode, the default, the endpoint receives each operation three times with the same Idempotency-Key. With leader, only the
+    # leader's replicator sends it, and repeats it only after a failure.
+    executeOn: everyNode
 ---
 apiVersion: v1
 kind: Service
@@ -59,7 +59,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: receiver
-          image: docker.io/library/python:3.13-slim
+          image: docker.io/library/python:3.15-slim
           command: [python3, -u, -c]
           args:
             # Prints each operation once. To recognise repetitions after a restart as well, an endpoint has to store the keys on disk.

@@ -1,6 +1,7 @@
-# The HTTP API behind an Ingress, for curl and for the pages of a web application on the same host.
-#   curl --user NAME --data hello 'https://shop.example.org/v1/operations?subject=greetings/1'
-# This cluster has no access rules, so the Ingress has to decide who gets in. Here it asks for a password from the Secret events-users.
+# The HTTP API behind an Ingress. Apply it in the namespace shop, which the access rule names. The cluster checks every request itself, so
+# a caller without a token gets 401, whichever controller runs the Ingress. docs/operating/kubernetes-tls.md shows how to get a token, here
+# for the ServiceAccount web and the audience raftlog.io/shop/events.
+#   curl --header "Authorization: Bearer $token" --data hello 'https://shop.example.org/v1/operations?subject=greetings/1'
 # While no pod answers, the Ingress sends 502 or 503 itself. That ends an EventSource: docs/guides/http.md says what to do.
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
@@ -8,20 +9,27 @@ metadata:
   name: events
 spec:
   replicas: 3
+  tls: {clients: Require}
+  access:
+    rules:
+      - {who: {serviceAccount: shop/web}, may: [submit, read]}
   httpApi:
-    # The Ingress passes its host name on, and nodes refuse names that they do not know.
-    hosts: [shop.example.org]
     # Browsers send an Origin with every POST, also to the host of the page.
     corsOrigins: [https://shop.example.org]
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: web
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: events
-  # These are for ingress-nginx. Another controller ignores them, and would let everyone in: use its settings for the same purposes.
+  # These are for ingress-nginx. With another controller, use its settings for the same purposes.
   annotations:
-    nginx.ingress.kubernetes.io/auth-type: basic
-    nginx.ingress.kubernetes.io/auth-secret: events-users
+    # Nodes accept a token only over TLS.
+    nginx.ingress.kubernetes.io/backend-protocol: HTTPS
     # Operations reach their readers at once.
     nginx.ingress.kubernetes.io/proxy-buffering: "off"
     # A submission of 1 MiB is larger as JSON.

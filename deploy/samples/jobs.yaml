@@ -6,10 +6,6 @@ metadata:
   name: store
 spec:
   replicas: 3
-  # Expiry and schedules need both settings.
-  replicator:
-    executor: {none: {}}
-    retention: {all: true}
   # All other subjects, such as orders/42, are kept.
   expire:
     - {prefix: jobs/, after: 7d}
@@ -43,7 +39,7 @@ kind: ServiceAccount
 metadata:
   name: mailer
 ---
-# For your pods that append orders and jobs.
+# For your pods that append orders and jobs. They mount the volume of docs/operating/kubernetes-tls.md.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

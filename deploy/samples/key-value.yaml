@@ -13,7 +13,7 @@ spec:
       stateMachine:
         # The container gets the variables STATE_MACHINE_LISTEN, the unix socket to listen on, and STATE_MACHINE_DATA_DIR, a directory of
         # the pod's volume.
-        image: key-value:0.5.0
+        image: key-value:0.6.0-dev
         resources:
           requests: {cpu: 100m, memory: 64Mi}
           limits: {memory: 256Mi}

@@ -6,11 +6,6 @@ metadata:
   name: events
 spec:
   replicas: 5
-  replicator:
-    # The default executor would print every operation to the log of every pod.
-    executor: {none: {}}
-    # Set this from the start: operations that were dropped before do not come back.
-    retention: {all: true}
   # This is the backup, because a snapshot has no operations.
   archive:
     url: s3://backups/events

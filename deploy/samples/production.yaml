@@ -1,5 +1,5 @@
 # Settings to decide on before production. Sizes are starting points: measure, and adjust them. Only volumes cannot shrink.
-# This cluster drops old operations, and has no backup. To keep them, start from production-event-store.yaml.
+# This cluster keeps every operation, and has no backup. For one, start from production-event-store.yaml.
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
 metadata:
@@ -10,8 +10,8 @@ spec:
   # By default, the cluster uses the images that the operator was installed with, and keeps them when the operator is upgraded. Prefer
   # digests to tags.
   #image:
-  #  node: registry.example/raft-node:0.5.0
-  #  replicator: registry.example/raft-replicator:0.5.0
+  #  node: registry.example/raft-node:0.6.0-dev
+  #  replicator: registry.example/raft-replicator:0.6.0-dev
   #  pullSecrets: [{name: registry}]
   storage:
     size: 10Gi
@@ -66,5 +66,4 @@ spec:
     enabled: true
   log:
     format: json
-    # The log executor prints operations at any level.
     level: warn

@@ -50,7 +50,7 @@ pub(crate) struct OperatorFlags {
     pub(crate) default_replicator_image: String,
 
     /// Create certificates for all new RaftClusters, and for others when their pods restart, so that nodes use TLS between them. Needs
-    /// RBAC permission to create Secrets. Without it, only RaftClusters with spec.tls or spec.access have certificates
+    /// RBAC permission to create Secrets. Without it, only RaftClusters with spec.tls or rules in spec.access have certificates
     #[arg(long, env = "CERTIFICATES", value_name = "true|false", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) certificates: bool,
 

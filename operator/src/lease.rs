@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, Client};
 use raftlog_process::hostname;
@@ -286,7 +286,7 @@ mod tests {
             let left = Arc::clone(&left);
             async move {
                 let accepted =
-                    left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+                    left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
                 if accepted.is_err() {
                     tokio::time::sleep(fails_after).await;
                     return Err("it fails".into());

@@ -26,7 +26,7 @@ pub(crate) async fn run(flags: OperatorFlags, logging: &LoggingHandle) -> anyhow
     let mut signals =
         ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // Several providers are linked, so the default provider has to be selected.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = std::sync::Arc::unwrap_or_clone(raftlog_tls::provider()).install_default();
     let metrics = OperatorMetrics::default();
     let watch_metrics = KubeWatchMetrics::default();
     let mut registry = Registry::default();

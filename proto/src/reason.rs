@@ -16,7 +16,7 @@ pub const DISK_FULL: &str = "DISK_FULL";
 pub const INVALID_OPERATION: &str = "INVALID_OPERATION";
 /// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
 pub const SESSION_EXPIRED: &str = "SESSION_EXPIRED";
-/// The session no longer has the answer to this sequence: the operation may have been appended long ago.
+/// The cluster no longer has the answer to this sequence, or to a repeated change of a schedule: it may have been appended long ago.
 pub const SEQUENCE_FORGOTTEN: &str = "SEQUENCE_FORGOTTEN";
 /// The session has appended another operation under this sequence, and `index` in the metadata is its index. Nothing was appended.
 pub const SEQUENCE_REUSED: &str = "SEQUENCE_REUSED";
@@ -73,7 +73,7 @@ pub const TIMED_OUT: &str = "TIMED_OUT";
 pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
 /// The client does not have the necessary permission. Nothing was appended.
 pub const FORBIDDEN: &str = "FORBIDDEN";
-/// The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+/// The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
 /// Nothing was appended.
 pub const FEATURE_UNAVAILABLE: &str = "FEATURE_UNAVAILABLE";
 /// An operation with the subject of a condition has an index above `unchanged_since`. The metadata have the `subject` and its last `index`.

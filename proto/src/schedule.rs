@@ -14,7 +14,8 @@ pub const SCHEDULE_PREFIX: &str = "$schedule/";
 pub const SCHEDULED_BY_HEADER: &str = "scheduled-by";
 /// Ten years, with three leap days.
 pub const SCHEDULE_AHEAD_MAX: Duration = Duration::from_hours(24 * 3_653);
-/// A key in the metadata of `INVALID_OPERATION` for a submission with a schedule. A server that knows no schedules does not set it.
+/// A key in the metadata of `INVALID_OPERATION` for a submission with a schedule. Without it, the SDKs of version 0.5.0
+/// report that the server is too old.
 pub const SCHEDULES_SUPPORTED: &str = "schedules";
 
 const NAME_SEPARATOR: char = '#';

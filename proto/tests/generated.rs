@@ -23,7 +23,7 @@ const FILES: [&str; 14] = [
     "raftlog/v1/erasures.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits have default implementations.
-const LATER_METHODS: [&str; 23] = [
+const LATER_METHODS: [&str; 22] = [
     "accept_history_loss",
     "announce_addresses",
     "append",
@@ -44,7 +44,6 @@ const LATER_METHODS: [&str; 23] = [
     "read_many",
     "read_own_history",
     "read_own_results",
-    "report_archiver",
     "read_results",
     "submit_many",
 ];

@@ -17,19 +17,24 @@ const (
 	avoidFor = 30 * time.Second
 )
 
+// schemes says whether any address begins with https://, and whether any begins with http://.
+type schemes struct{ hasHTTPS, hasHTTP bool }
+
 // parseAddresses reads a list such as "https://a:5001..5003,b:5001".
-func parseAddresses(list string) (addresses []string, hasTLS bool, err error) {
+func parseAddresses(list string) (addresses []string, given schemes, err error) {
 	if strings.ContainsAny(list, "@?") {
 		// It is not quoted, because it may contain a secret.
-		return nil, false, errors.New("an address has a user, a password or a query: give only HOST:PORT")
+		return nil, given, errors.New("an address has a user, a password or a query: give only HOST:PORT")
 	}
 	for item := range strings.SplitSeq(list, ",") {
 		if item = strings.TrimSpace(item); item == "" {
 			continue
 		}
-		bare, isTLS := strings.CutPrefix(item, "https://")
-		hasTLS = hasTLS || isTLS
-		host, ports, err := net.SplitHostPort(strings.TrimSuffix(strings.TrimPrefix(bare, "http://"), "/"))
+		bare, isHTTPS := strings.CutPrefix(item, "https://")
+		bare, isHTTP := strings.CutPrefix(bare, "http://")
+		given.hasHTTPS = given.hasHTTPS || isHTTPS
+		given.hasHTTP = given.hasHTTP || isHTTP
+		host, ports, err := net.SplitHostPort(strings.TrimSuffix(bare, "/"))
 		from, to, isRange := strings.Cut(ports, "..")
 		if !isRange {
 			to = from
@@ -37,21 +42,21 @@ func parseAddresses(list string) (addresses []string, hasTLS bool, err error) {
 		first, firstErr := strconv.ParseUint(from, 10, 16)
 		last, lastErr := strconv.ParseUint(to, 10, 16)
 		if errors.Join(err, firstErr, lastErr) != nil || first == 0 || first > last || host == "" || strings.ContainsAny(host, "/ \t\r\n") {
-			return nil, false, fmt.Errorf("%q is not an address: give HOST:PORT, such as 127.0.0.1:5001", item)
+			return nil, given, fmt.Errorf("%q is not an address: give HOST:PORT, such as 127.0.0.1:5001", item)
 		}
 		for port := first; port <= last; port++ {
 			if address := net.JoinHostPort(host, strconv.FormatUint(port, 10)); !slices.Contains(addresses, address) {
 				addresses = append(addresses, address)
 			}
 			if len(addresses) > addressesMax {
-				return nil, false, fmt.Errorf("there are more than %d addresses: give fewer", addressesMax)
+				return nil, given, fmt.Errorf("there are more than %d addresses: give fewer", addressesMax)
 			}
 		}
 	}
 	if len(addresses) == 0 {
-		return nil, false, errors.New("there is no address: give at least one HOST:PORT")
+		return nil, given, errors.New("there is no address: give at least one HOST:PORT")
 	}
-	return addresses, hasTLS, nil
+	return addresses, given, nil
 }
 
 // targets selects the address for the next attempt. Every node forwards to the leader; a connection to the leader saves that hop.

@@ -12,7 +12,7 @@ import (
 )
 
 // Append appends an operation exactly once, and returns when a majority of the nodes has it on disk. Concurrent calls share requests, and
-// are appended in any order. The cluster has to be at feature level 3.
+// are appended in any order.
 //
 // After an error, [OutcomeOf] says whether the operation is in the log. The call keeps no reference to its arguments.
 func (c *Client) Append(ctx context.Context, operation NewOperation, opts ...AppendOption) (Receipt, error) {
@@ -103,7 +103,7 @@ func (a *appends) run(ctx context.Context, call *appendCall) (*raftlogv1.Submiss
 				err = tries.retry(ctx, c, f)
 			}
 		default:
-			err = tries.retry(ctx, c, call.explainMissingSchedules(f))
+			err = tries.retry(ctx, c, f)
 		}
 		if ended := c.ended(ctx); err == nil && ended != nil {
 			err = tries.error(ended)
@@ -141,15 +141,6 @@ func (a *appends) alone(ctx context.Context, call *appendCall, request *raftlogv
 func (a *appends) send(ctx context.Context, l link, request *raftlogv1.AppendRequest) ([]*raftlogv1.SubmissionOutcome, *failure) {
 	var response raftlogv1.AppendResponse
 	if f := l.invoke(ctx, raftlogv1.Operations_Append_FullMethodName, request, &response); f != nil {
-		if f.class != unusable {
-			return nil, f
-		}
-		// A node that does not know the call keeps its cluster below feature level 3.
-		if status := a.client.status(ctx, l.address); status != nil {
-			f.class = refused
-			f.reason = ReasonFeatureUnavailable
-			f.message = fmt.Sprintf("node %d has a version without feature level 3: upgrade all members", status.GetNode())
-		}
 		return nil, f
 	}
 	if got, want := len(response.GetOutcomes()), len(request.GetSubmissions()); got != want {

@@ -31,6 +31,10 @@ type Client struct {
 // New returns a client of the cluster at these addresses: HOST:PORT of one node, or of several with commas between them. A range of ports
 // stands for an address each, as in "127.0.0.1:5001..5003". If an address begins with https://, all connections use TLS.
 //
+// In a pod that mounts ca.crt and token at /var/run/secrets/raftlog.io, the client connects with TLS, trusts only that CA, and sends the
+// token, unless it is given a CA, a certificate, a token or an address that begins with http://. The variable RAFTLOG_SECRETS_DIR names
+// another directory, or none if it is empty.
+//
 // New fails if an address or a file is invalid. It does not connect: the first call does.
 func New(addresses string, opts ...Option) (*Client, error) {
 	c := &Client{options: options{timeout: defaultTimeout, followLeader: true}}
@@ -40,11 +44,14 @@ func New(addresses string, opts ...Option) (*Client, error) {
 	if c.options.timeout <= 0 {
 		return nil, fmt.Errorf("cannot create a client: the timeout is %v: it must be positive", c.options.timeout)
 	}
-	list, hasTLS, err := parseAddresses(addresses)
+	list, given, err := parseAddresses(addresses)
+	if err == nil && !given.hasHTTP {
+		err = c.options.useVolume()
+	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a client: %w", err)
 	}
-	identities, err := newIdentities(&c.options, hasTLS)
+	identities, err := newIdentities(&c.options, given.hasHTTPS)
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a client: %w", err)
 	}

@@ -17,8 +17,8 @@ func TestAddresses(t *testing.T) {
 		" a:1..3, http://a:2/,[::1]:4": "[a:1 a:2 a:3 [::1]:4] false",
 		"a:1,https://b:2":              "[a:1 b:2] true",
 	} {
-		addresses, hasTLS, err := parseAddresses(list)
-		equal(t, fmt.Sprint(must(addresses, err), hasTLS), want)
+		addresses, given, err := parseAddresses(list)
+		equal(t, fmt.Sprint(must(addresses, err), given.hasHTTPS), want)
 	}
 	for _, list := range []string{"", "a", ":1", "a:0", "a:65536", "a:3..1", "a:1..300", "ftp://a:1", "a:1/path", "https://ada:secret@a:1"} {
 		if _, err := New(list); err == nil || strings.Contains(err.Error(), "secret") {
@@ -65,7 +65,7 @@ func TestAddressesThatAreNoNodesAreSkipped(t *testing.T) {
 	silent := serve("")
 	node := (&fakeNode{}).start(t)
 	equal(t, must(connect(t, web+","+silent+","+node).Append(t.Context(), operation("x"))).FirstIndex, 1)
-	for want, address := range map[string]string{"does not speak gRPC": web, "does not use TLS": "https://" + node} {
+	for want, address := range map[string]string{"does not speak gRPC": web, "answers without TLS": "https://" + node} {
 		if _, err := connect(t, address).Append(t.Context(), operation("x")); OutcomeOf(err) != NotAppended || !strings.Contains(err.Error(), want) {
 			t.Errorf("expected %q: %v", want, err)
 		}

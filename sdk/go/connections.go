@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -94,8 +95,12 @@ func (p *connections) link(ctx context.Context, address string, use linkUse) (li
 	case isDialed && c.err == nil:
 		return l, nil
 	case isDialed:
-		if f = notConnected(address, c.err); f.class == unusable && p.identities.get(0) != id {
+		// An address that a node has reported says nothing about the given ones.
+		isGiven := slices.Contains(p.addresses, address)
+		if f = notConnected(address, c.err); f.class == unusable && (!isGiven || p.identities.get(0) != id) {
 			f.class = unreached
+		} else if f.class == unusable && p.identities != nil {
+			f.message += p.identities.options.volumeAdvice()
 		}
 	case c.isResolved.Load():
 		f = &failure{class: unreached, address: address, message: "no connection in time"}

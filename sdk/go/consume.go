@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
@@ -20,6 +18,7 @@ const (
 	nackDelayMax      = time.Hour
 	postponementMax   = 24 * time.Hour
 	nackErrorBytesMax = 1024
+	defaultDrain      = 10 * time.Second
 )
 
 // ErrLeaseLost is the [context.Cause] of a handler whose operation may have gone to another worker.
@@ -36,10 +35,25 @@ type Delivery struct {
 	// Postponements is the number of times that this operation was postponed. A handler can give up by it, because
 	// [ConsumerSettings.MaxAttempts] does not count them.
 	Postponements int
+
+	// lease is nil unless a worker has made the delivery, and place is the number of the operation in it.
+	lease *lease
+	place int
 }
 
-// ID is the key for deduplication. It is the same in every attempt, and after a restore.
+// MarkDone says that the work is done, so that the operation does not come again if the context of the handler ends, before or after
+// this call. Call it before the handler returns.
+func (d Delivery) MarkDone() {
+	if d.lease != nil {
+		d.lease.marked.Store(int64(d.place) + 1)
+	}
+}
+
+// ID is the key for deduplication. It is the same in every attempt, and after a restore, also if that makes a schedule or a timer fire again.
 func (d Delivery) ID() string {
+	if d.DerivedID != "" {
+		return d.DerivedID
+	}
 	var micros int64
 	if !d.Time.IsZero() {
 		micros = d.Time.UnixMicro()
@@ -50,8 +64,8 @@ func (d Delivery) ID() string {
 // A Handler acknowledges an operation by returning nil. After an error or a panic, the operation comes again after the backoff, and
 // `raftctl consumer queues` shows the text. See also [Park], [RetryAfter] and [Postpone].
 //
-// The context ends when the lease is lost, or when the worker has stopped and the time of [WithDrain] has passed. An error then counts
-// no attempt.
+// The context ends when the lease is lost, or when the worker has stopped and the time of [WithDrain] has passed. The operation then
+// comes again and no attempt is counted, also if the handler returns nil, unless it calls [Delivery.MarkDone].
 type Handler func(ctx context.Context, delivery Delivery) error
 
 type handlerError struct {
@@ -76,19 +90,16 @@ func RetryAfter(delay time.Duration, err error) error {
 }
 
 // Postpone lets the operation of a [Handler] come again after this delay, at most 24 hours, and counts no attempt.
-//
-// Below feature level 6, it acts like [RetryAfter], and the worker warns once.
 func Postpone(delay time.Duration) error {
 	return &handlerError{
 		cause:        ErrPostponed,
 		action:       raftlogv1.LeaseAction_LEASE_ACTION_NACK,
-		delay:        millisecondsUpTo(nackDelayMax, delay),
 		postponement: millisecondsUpTo(postponementMax, delay),
 	}
 }
 
 func millisecondsUpTo(limit, delay time.Duration) *uint64 {
-	return proto.Uint64(uint64(min(max(delay, 0), limit).Milliseconds()))
+	return new(uint64(min(max(delay, 0), limit).Milliseconds()))
 }
 
 // A ConsumeOption changes one call of [Client.Consume].
@@ -106,7 +117,7 @@ func WithLeaseOperations(operations int) ConsumeOption {
 }
 
 // WithDrain lets the handlers that run go on for this time after the context of [Client.Consume] has ended. Meanwhile the worker keeps
-// their leases, and begins no further operation. By default, they are cancelled at once.
+// their leases, and begins no further operation. The default is 10 seconds, and 0 cancels them at once.
 func WithDrain(drain time.Duration) ConsumeOption {
 	return func(w *worker) { w.drain = drain }
 }
@@ -123,7 +134,7 @@ func WithDelay(delay time.Duration) ConsumeOption {
 // context ends, it waits for the handlers (see [WithDrain]), releases its leases, and returns nil. It fails if the cluster refuses it, as
 // with [ReasonNoSuchConsumer] after a deletion, [ReasonConsumerDiffers] or [ReasonForbidden].
 func (c *Client) Consume(ctx context.Context, name string, settings ConsumerSettings, handler Handler, opts ...ConsumeOption) error {
-	w := &worker{client: c, name: name, handler: handler, concurrency: 16, leaseOperations: 64}
+	w := &worker{client: c, name: name, handler: handler, concurrency: 16, leaseOperations: 64, drain: defaultDrain}
 	for _, option := range opts {
 		option(w)
 	}

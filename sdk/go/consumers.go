@@ -2,10 +2,6 @@ package raftlog
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -13,16 +9,8 @@ import (
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
-const (
-	// consumersFeatureLevel is the feature level that consumers need.
-	consumersFeatureLevel = 4
-	// Only nodes that support steeringFeatureLevel can pause, resume and redeliver.
-	steeringFeatureLevel = 5
-	// A node that does not support limitsFeatureLevel ignores the limits of a declaration.
-	limitsFeatureLevel = 6
-	// noDelay is the value of [ConsumerSettings.Delay] that removes a delay.
-	noDelay = -1
-)
+// noDelay is the value of [ConsumerSettings.Delay] that removes a delay.
+const noDelay = -1
 
 // A Start is the first operation that a consumer gets.
 type Start struct{ at *raftlogv1.ConsumerStart }
@@ -70,15 +58,15 @@ type ConsumerSettings struct {
 	// Owner is the client that may use the consumer, as in [Operation.Submitter]: by default its creator.
 	Owner string
 	// AttemptTimeout fails an attempt whose handler takes longer, when its lease is next extended. By default there is no limit, and -1
-	// removes one. A cluster below feature level 5 refuses a limit with [ReasonFeatureUnavailable].
+	// removes one.
 	AttemptTimeout time.Duration
 	// Delay holds each operation back until its time plus this delay, of at most 400 days. By default there is none, and -1 removes one.
-	// A shorter delay than the consumer has needs Update. A cluster below feature level 5 refuses a delay with [ReasonFeatureUnavailable].
+	// A shorter delay than the consumer has needs Update.
 	Delay time.Duration
 	// MaxLeases limits the leases that run at a time, in all workers together. By default there is no limit, and -1 removes one.
 	MaxLeases int32
 	// MaxRate limits the operations that all workers together get, retries included: "100/s", "30/m" or "1000/h". By default there is no
-	// limit, and "0/s" removes one. A cluster below feature level 6 rejects both limits with [ReasonFeatureUnavailable].
+	// limit, and "0/s" removes one.
 	MaxRate string
 }
 
@@ -87,7 +75,7 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 		if d == 0 {
 			return nil
 		}
-		return proto.Uint64(uint64(max(d.Milliseconds(), 0)))
+		return new(uint64(max(d.Milliseconds(), 0)))
 	}
 	settings := &raftlogv1.ConsumerSettings{
 		Start:                    s.Start.at,
@@ -102,7 +90,7 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 		settings.Order = raftlogv1.ConsumerOrder_CONSUMER_ORDER_LOG
 	}
 	if s.MaxAttempts != 0 {
-		settings.MaxAttempts = proto.Uint32(uint32(max(s.MaxAttempts, 0)))
+		settings.MaxAttempts = new(uint32(max(s.MaxAttempts, 0)))
 	}
 	if s.AttemptTimeout > 0 {
 		// Less would remove the limit.
@@ -115,7 +103,7 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 		*settings.DelayMilliseconds++
 	}
 	if s.MaxLeases != 0 {
-		settings.MaxLeases = proto.Uint32(uint32(max(s.MaxLeases, 0)))
+		settings.MaxLeases = new(uint32(max(s.MaxLeases, 0)))
 	}
 	if s.MaxRate != "" {
 		settings.MaxRate = &s.MaxRate
@@ -134,39 +122,11 @@ func (c *Client) DeclareConsumer(ctx context.Context, name string, settings Cons
 }
 
 func (c *Client) declare(ctx context.Context, request *raftlogv1.DeclareConsumerRequest) (*raftlogv1.Consumer, error) {
-	const action = "declare the consumer"
 	var response raftlogv1.DeclareConsumerResponse
-	if err := c.callConsumers(ctx, action, raftlogv1.Consumers_DeclareConsumer_FullMethodName, request, &response); err != nil {
+	if err := c.callConsumers(ctx, "declare the consumer", raftlogv1.Consumers_DeclareConsumer_FullMethodName, request, &response); err != nil {
 		return nil, err
 	}
-	if setting := droppedSetting(request.GetSettings(), response.GetConsumer().GetSettings()); setting != "" {
-		problem := fmt.Errorf("the cluster has not taken %s: upgrade all members, or leave it out", setting)
-		return nil, invalid(action, ReasonFeatureUnavailable, problem)
-	}
 	return response.GetConsumer(), nil
-}
-
-// droppedSetting names a setting that an earlier version has dropped without a word. A longer delay stays while a shorter one waits for other
-// workers.
-func droppedSetting(declared, taken *raftlogv1.ConsumerSettings) string {
-	if taken.GetDelayMilliseconds() < declared.GetDelayMilliseconds() {
-		return "Delay"
-	}
-	if limit := declared.GetAttemptTimeoutMilliseconds(); limit != 0 && limit != taken.GetAttemptTimeoutMilliseconds() {
-		return "AttemptTimeout"
-	}
-	// The value of a limit may differ, because somebody else can change it before the response.
-	if declared.GetMaxLeases() != 0 && taken.GetMaxLeases() == 0 {
-		return "MaxLeases"
-	}
-	if hasRate(declared) && !hasRate(taken) {
-		return "MaxRate"
-	}
-	return ""
-}
-
-func hasRate(settings *raftlogv1.ConsumerSettings) bool {
-	return settings.GetMaxRate() != "" && !strings.HasPrefix(settings.GetMaxRate(), "0/")
 }
 
 // GetConsumer returns the settings and the status of a consumer, or fails with [ReasonNoSuchConsumer].
@@ -183,19 +143,12 @@ func (c *Client) ListConsumers(ctx context.Context) ([]*raftlogv1.Consumer, erro
 	return response.GetConsumers(), err
 }
 
-// ConsumersOfSubject returns the consumers whose filter has this subject. The Queue of each says how far it is with the subject. The
-// call fails with [ReasonFeatureUnavailable] if a member of version 0.3.0 has ignored the subject.
+// ConsumersOfSubject returns the consumers whose filter has this subject. The Queue of each says how far it is with the subject.
 func (c *Client) ConsumersOfSubject(ctx context.Context, subject string) ([]*raftlogv1.Consumer, error) {
-	const action = "list the consumers"
 	var response raftlogv1.ListConsumersResponse
 	request := &raftlogv1.ListConsumersRequest{Subject: &subject}
-	if err := c.callConsumers(ctx, action, raftlogv1.Consumers_ListConsumers_FullMethodName, request, &response); err != nil {
-		return nil, err
-	}
-	if slices.ContainsFunc(response.GetConsumers(), func(it *raftlogv1.Consumer) bool { return it.GetQueue() == nil }) {
-		return nil, invalid(action, ReasonFeatureUnavailable, errors.New("the cluster has ignored the subject: upgrade all members"))
-	}
-	return response.GetConsumers(), nil
+	err := c.callConsumers(ctx, "list the consumers", raftlogv1.Consumers_ListConsumers_FullMethodName, request, &response)
+	return response.GetConsumers(), err
 }
 
 // DeleteConsumer deletes a consumer, which ends its workers.
@@ -211,12 +164,7 @@ func (c *Client) ListQueues(ctx context.Context, name string) ([]*raftlogv1.Queu
 
 // ListFailingQueues is [Client.ListQueues] for those that are not parked, and have failed attempts or an error, or wait for a handler.
 func (c *Client) ListFailingQueues(ctx context.Context, name string) ([]*raftlogv1.Queue, error) {
-	queues, err := c.listQueues(ctx, &raftlogv1.ListQueuesRequest{Name: name, Failing: true})
-	// Version 0.3.0 lists all.
-	return slices.DeleteFunc(queues, func(q *raftlogv1.Queue) bool {
-		isHealthy := q.GetAttempts() == 0 && q.GetError() == "" && q.GetWaitsFor() == ""
-		return isHealthy || q.GetState() == raftlogv1.QueueState_QUEUE_STATE_PARKED
-	}), err
+	return c.listQueues(ctx, &raftlogv1.ListQueuesRequest{Name: name, Failing: true})
 }
 
 func (c *Client) listQueues(ctx context.Context, request *raftlogv1.ListQueuesRequest) ([]*raftlogv1.Queue, error) {
@@ -277,7 +225,7 @@ func (c *Client) ResetConsumer(ctx context.Context, name string, start Start) (*
 	return response.GetConsumer(), err
 }
 
-// PauseConsumer gives no new leases until [Client.ResumeConsumer]. Running leases finish. It needs feature level 5.
+// PauseConsumer gives no new leases until [Client.ResumeConsumer]. Running leases finish.
 func (c *Client) PauseConsumer(ctx context.Context, name string) (*raftlogv1.Consumer, error) {
 	var response raftlogv1.PauseConsumerResponse
 	request := &raftlogv1.PauseConsumerRequest{Name: name}
@@ -337,49 +285,7 @@ func (c *Client) repeatConsumers(ctx context.Context, action string, call func(l
 func (c *Client) invokeBriefly(ctx context.Context, l link, method string, request, response proto.Message) *failure {
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(c.deadline(ctx))/queryAttempts, queryAttemptMin))
 	defer cancel()
-	if f := c.checkLimits(ctx, l, request); f != nil {
-		return f
-	}
-	return c.invokeConsumers(ctx, l, method, request, response)
-}
-
-// checkLimits keeps a declaration with limits from a node that would create the consumer without them. A gateway may give no status, and
-// then only the response to the declaration tells.
-func (c *Client) checkLimits(ctx context.Context, l link, request proto.Message) *failure {
-	declaration, _ := request.(*raftlogv1.DeclareConsumerRequest)
-	if settings := declaration.GetSettings(); settings.GetMaxLeases() == 0 && !hasRate(settings) {
-		return nil
-	}
-	status := c.status(ctx, l.address)
-	if status == nil || status.GetFeatureLevelMax() >= limitsFeatureLevel {
-		return nil
-	}
-	message := fmt.Sprintf("node %d has a version without MaxLeases and MaxRate: upgrade all members", status.GetNode())
-	return &failure{class: refused, address: l.address, reason: ReasonFeatureUnavailable, message: message}
-}
-
-func (c *Client) invokeConsumers(ctx context.Context, l link, method string, request, response proto.Message) *failure {
-	f := l.invoke(ctx, method, request, response)
-	if f == nil || f.class != unusable {
-		return f
-	}
-	level, feature := requirementOf(request)
-	// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has answered.
-	if status := c.status(ctx, l.address); status != nil && status.GetFeatureLevelMax() < level {
-		f.class = refused
-		f.reason = ReasonFeatureUnavailable
-		f.message = fmt.Sprintf("node %d has a version without %s: upgrade all members", status.GetNode(), feature)
-	}
-	return f
-}
-
-// requirementOf returns the feature level that a node supports if it knows this request, and what an older node lacks.
-func requirementOf(request proto.Message) (level uint32, feature string) {
-	switch request.(type) {
-	case *raftlogv1.PauseConsumerRequest, *raftlogv1.ResumeConsumerRequest, *raftlogv1.RedeliverRequest:
-		return steeringFeatureLevel, "this call"
-	}
-	return consumersFeatureLevel, "consumers"
+	return l.invoke(ctx, method, request, response)
 }
 
 // lookForLeader asks the current node in the background, because the answers about consumers do not name the leader.

@@ -2,10 +2,7 @@ package raftlog
 
 import (
 	"fmt"
-	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
@@ -24,31 +21,13 @@ type cursor struct {
 
 // A logMessage is a response of Read or Watch.
 type logMessage struct {
-	operations []*raftlogv1.LoggedOperation
-	// searchedThrough is nil from replicators of version 0.1.0.
-	searchedThrough *uint64
+	operations      []*raftlogv1.LoggedOperation
+	searchedThrough uint64
 	resumeToken     string
 	// sinceIndex is 0 unless the replicator has begun at a time.
 	sinceIndex     uint64
 	expiredThrough uint64
 	expiryChecksum uint64
-}
-
-// tokenAfter returns the resume token of an operation from a replicator before version 0.3, which sends one only for each message. Those
-// tokens are "1.", and then the cluster, the index and the running hash, with 16 hex digits each.
-func (m logMessage) tokenAfter(at int) string {
-	const version = "1."
-	const digits = 16
-	token := m.resumeToken
-	operation := m.operations[at]
-	switch {
-	case strings.HasPrefix(token, version) && len(token) == len(version)+3*digits:
-		return fmt.Sprintf("%s%016x%016x", token[:len(version)+digits], operation.GetIndex(), operation.GetRunningHash())
-	case at == len(m.operations)-1:
-		return token
-	default:
-		return ""
-	}
 }
 
 func newCursor(selection Selection) cursor {
@@ -63,7 +42,7 @@ func (c *cursor) expiredThrough() *uint64 {
 	if !c.hasBegun && c.rest.ExpiredThrough == 0 {
 		return nil
 	}
-	return proto.Uint64(c.rest.ExpiredThrough)
+	return new(c.rest.ExpiredThrough)
 }
 
 func (c *cursor) readRequest() *raftlogv1.ReadRequest {
@@ -128,12 +107,8 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 			}
 			operations[at] = operationOf(logged)
 			next = index + 1
-			if logged.GetResumeToken() == "" {
-				operations[at].ResumeToken = message.tokenAfter(at)
-			}
 		}
 		s.From = next
-		s.ResumeToken = ""
 		c.searchedThrough = max(c.searchedThrough, next-1)
 		if remaining != 0 {
 			// Once the first of the last operations is known, the others follow it.
@@ -146,11 +121,11 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 		s.ResumeToken = message.resumeToken
 	}
 	// Matches after the last operation of a limit were not returned, so that part of the log does not count as searched.
-	if through := message.searchedThrough; through != nil && !(hasLimit && c.isComplete) {
-		c.searchedThrough = max(c.searchedThrough, *through)
+	if !(hasLimit && c.isComplete) {
+		c.searchedThrough = max(c.searchedThrough, message.searchedThrough)
 		// A new stream need not search the same operations again. But the last operations of a range can precede what was searched.
 		if s.hasFilter() && s.Last == 0 {
-			s.From = max(s.From, *through+1)
+			s.From = max(s.From, message.searchedThrough+1)
 		}
 	}
 	c.isComplete = c.isComplete || (s.To != 0 && s.From > s.To)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -43,6 +44,15 @@ var errNoAnswer = errors.New("no answer in time")
 type mismatchError struct{ error }
 
 func (e mismatchError) Unwrap() error { return e.error }
+
+// A rewordedError has a message of its own, and keeps its cause for errors.As.
+type rewordedError struct {
+	cause   error
+	message string
+}
+
+func (e rewordedError) Error() string { return e.message }
+func (e rewordedError) Unwrap() error { return e.cause }
 
 // A dialer connects to one HOST:PORT.
 type dialer struct {
@@ -221,11 +231,16 @@ func awaitReady(ctx context.Context, channel *grpc.ClientConn, s *socket) error 
 // explainHandshake marks the failures of TLS that a retry does not change.
 func explainHandshake(err error) error {
 	var alert *net.OpError
+	var name x509.HostnameError
 	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return mismatchError{rewordedError{err, "the server's certificate is signed by a CA that is not trusted here: give its CA (WithCAFile)"}}
+	case errors.As(err, &name):
+		return mismatchError{rewordedError{err, "the server's certificate is not for " + name.Host + ": connect by a name in it, or give WithServerName"}}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return mismatchError{fmt.Errorf("%w; check WithCAFile and WithServerName", err)}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return mismatchError{errors.New("the server does not use TLS: connect without it, or check the address")}
+		return mismatchError{errors.New("the server answers without TLS: connect with http://, or enable TLS there")}
 	case errors.As(err, &alert) && alert.Op == "remote error":
 		return mismatchError{fmt.Errorf("%w; check WithCertificateFiles, and the log of the server", err)}
 	}
@@ -238,7 +253,7 @@ type handshakeDone struct {
 }
 
 func (handshakeDone) ClientHandshake(_ context.Context, _ string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return conn, credentials.TLSInfo{CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}, nil
+	return conn, credentials.TLSInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, nil
 }
 
 func (h handshakeDone) Clone() credentials.TransportCredentials { return h }

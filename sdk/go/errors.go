@@ -37,7 +37,7 @@ func OutcomeOf(err error) Outcome {
 	if err == nil {
 		return Appended
 	}
-	if failed := (*Error)(nil); errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*Error](err); ok {
 		return failed.Outcome
 	}
 	return Unknown

@@ -57,7 +57,7 @@ func ExampleIfUnchanged() {
 		}
 		sale := raftlog.NewOperation{Subject: "tickets", Data: []byte("sold")}
 		_, err = client.Append(ctx, sale, raftlog.IfUnchanged("tickets", history.SearchedThrough))
-		if conflict := (*raftlog.ConditionFailedError)(nil); errors.As(err, &conflict) {
+		if _, isConflict := errors.AsType[*raftlog.ConditionFailedError](err); isConflict {
 			continue
 		} else if err != nil {
 			log.Fatal(err)
@@ -82,11 +82,18 @@ func ExampleClient_Watch() {
 	}
 }
 
-// In a pod, with the cluster's CA and a projected token.
-func ExampleWithTokenFile() {
-	client, err := raftlog.New("orders.shop.svc:5001",
-		raftlog.WithCAFile("/etc/raftlog/ca.crt"),
-		raftlog.WithTokenFile("/var/run/secrets/raftlog/token"))
+// In a pod that mounts the cluster's volume at /var/run/secrets/raftlog.io, the address is enough.
+func ExampleNew_kubernetes() {
+	client, err := raftlog.New("orders:5001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+}
+
+// On a host, with the files that "raftctl cert init" has written.
+func ExampleWithCertificateFiles() {
+	client, err := raftlog.New("node1:5001", raftlog.WithCAFile("peer-ca.crt"), raftlog.WithCertificateFiles("app.crt", "app.key"))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -164,7 +164,7 @@ func (f *failure) advice() string {
 		return "discard what was read, and start again at an index"
 	case ReasonOutOfRange:
 		if first := f.number("first_index"); first != 0 {
-			return fmt.Sprintf("start at index %d, and run the cluster with --retain-all to keep everything", first)
+			return fmt.Sprintf("start at index %d, and run the replicators without a --retain flag to keep everything", first)
 		}
 	}
 	return ""

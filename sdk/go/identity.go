@@ -169,7 +169,7 @@ func identifiesClient(pair tls.Certificate, now time.Time) bool {
 // readText reads a file as editors save it: in UTF-8 or UTF-16, with or without byte-order marks.
 func readText(path string) (string, error) {
 	file, err := os.Open(path)
-	if failed := (*fs.PathError)(nil); errors.As(err, &failed) && (strings.Contains(path, "-----BEGIN") || strings.HasPrefix(path, "eyJ")) {
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && (strings.Contains(path, "-----BEGIN") || strings.HasPrefix(path, "eyJ")) {
 		return "", fmt.Errorf("a key, certificate or token was given in place of a file name: %w", failed.Err)
 	} else if err != nil {
 		return "", err

@@ -21,7 +21,7 @@ const (
 )
 
 // A lease belongs to the loop of its worker, until its handler runs. That goroutine reads leased, timeout, ctx and renewed, and sets
-// doneThrough, ack and use.
+// marked, doneThrough, ack and use.
 type lease struct {
 	leased  *raftlogv1.Lease
 	timeout time.Duration
@@ -38,6 +38,8 @@ type lease struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	// marked is the number of operations up to the one whose handler has called MarkDone.
+	marked      atomic.Int64
 	doneThrough atomic.Uint64
 	ack         raftlogv1.Acknowledgement
 	use         leaseUse
@@ -92,7 +94,7 @@ func (w *worker) handle(l *lease) {
 		l.use.took = time.Since(began)
 		w.handled <- l
 	}()
-	for _, logged := range l.leased.GetOperations() {
+	for place, logged := range l.leased.GetOperations() {
 		now := time.Now()
 		l.use.isCutShort = now.Sub(began) >= leaseUseMax
 		// The process may have been suspended, and the loop may not have looked at the time since.
@@ -101,8 +103,16 @@ func (w *worker) handle(l *lease) {
 			return
 		}
 		ctx := w.client.traceContextOf(l.ctx, logged.GetHeaders())
-		if err := w.handler(ctx, Delivery{operationOf(logged), attempt, postponements}); err != nil {
+		err := w.handler(ctx, Delivery{operationOf(logged), attempt, postponements, l, place})
+		if err == nil {
+			// A handler may obey its cancellation by returning nil.
+			err = l.ctx.Err()
+		}
+		if err != nil {
 			w.handleError(l, logged, err)
+			if l.ack.Action == raftlogv1.LeaseAction_LEASE_ACTION_RELEASE && l.marked.Load() > int64(place) {
+				l.doneThrough.Store(logged.GetIndex())
+			}
 			return
 		}
 		l.doneThrough.Store(logged.GetIndex())
@@ -133,7 +143,7 @@ func (l *lease) isPostponed() bool {
 }
 
 func (l *lease) fail(err error) {
-	if marked := (*handlerError)(nil); errors.As(err, &marked) {
+	if marked, ok := errors.AsType[*handlerError](err); ok {
 		l.ack.Action = marked.action
 		l.ack.DelayMilliseconds = marked.delay
 		l.ack.PostponeMilliseconds = marked.postponement

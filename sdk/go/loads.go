@@ -31,7 +31,7 @@ const (
 	batchWaitMax = 10 * time.Millisecond
 	// An error without a reason that comes sooner may be from a proxy that has no route for ReadMany.
 	promptRejectionMax = time.Second
-	// A connection that lacks ReadMany is tried again after this time: its replicator or proxy may have been upgraded.
+	// A connection that lacks ReadMany is tried again after this time: its proxy may have got a route for it.
 	readManyRetryInterval = time.Minute
 )
 
@@ -204,8 +204,8 @@ func (b *loadBatcher) call(ctx context.Context, l link, reads []*raftlogv1.ReadR
 	return readManyResult{}
 }
 
-// wouldFailReadToo tells the failure of a member from the lack of ReadMany, which has many codes: an older node denies unknown calls to
-// clients that are limited to prefixes, and a proxy may respond with any status of HTTP.
+// wouldFailReadToo tells the failure of a member from the lack of ReadMany, which has many codes: a proxy may respond with any
+// status of HTTP.
 func wouldFailReadToo(code codes.Code, reason Reason, took time.Duration) bool {
 	if code == codes.Canceled || code == codes.DeadlineExceeded {
 		return true

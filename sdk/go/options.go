@@ -23,6 +23,8 @@ type options struct {
 	// tls is nil without TLS.
 	tls                                              *tls.Config
 	caFile, certFile, keyFile, tokenFile, serverName string
+	// volume is the directory of caFile and tokenFile if the program has named neither, and else empty.
+	volume string
 }
 
 // WithTimeout sets the time limit of calls whose context has no deadline, including all retries. For reads and watches, it limits the
@@ -38,7 +40,8 @@ func WithoutLeaderConnection() Option {
 }
 
 // WithTLS connects with TLS and a copy of this configuration. With nil, the client trusts the CAs of the system, as it does if an
-// address begins with https://. The options for files take precedence over the corresponding fields.
+// address begins with https://, unless it uses the volume of its pod: see [New]. A configuration with CAs, certificates or a verification
+// of its own turns the volume off. The options for files take precedence over the corresponding fields.
 func WithTLS(config *tls.Config) Option {
 	return func(o *options) {
 		if o.tls = config.Clone(); o.tls == nil {

@@ -33,8 +33,8 @@ func (w *worker) outlastOutages(ctx context.Context, call func() error) error {
 }
 
 func (w *worker) isFinal(err error) bool {
-	var failed *Error
-	if !errors.As(err, &failed) || errors.Is(err, context.DeadlineExceeded) {
+	failed, ok := errors.AsType[*Error](err)
+	if !ok || errors.Is(err, context.DeadlineExceeded) {
 		return false
 	}
 	isDeclared := w.pulls != nil

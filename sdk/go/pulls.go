@@ -55,9 +55,10 @@ type pulls struct {
 	isClosed bool
 }
 
-// A pulled is the answer to a pull, with the time at which its attempt was sent.
+// A pulled is the answer to a pull, with the number of its attempt and the time at which that was sent.
 type pulled struct {
 	response *raftlogv1.PullResponse
+	number   uint64
 	sent     time.Time
 }
 
@@ -89,14 +90,15 @@ func (p *pulls) beginClosing() *raftlogv1.PullRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	request := p.next()
-	request.WaitMilliseconds = proto.Uint64(0)
+	request.WaitMilliseconds = new(uint64(0))
 	return request
 }
 
-func (p *pulls) answered(request *raftlogv1.PullRequest) {
+// taken notes an answer only when the worker has its leases. Until then, the closing pull releases them.
+func (p *pulls) taken(answer pulled) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lastAnswered = max(p.lastAnswered, request.GetNumber())
+	p.lastAnswered = max(p.lastAnswered, answer.number)
 }
 
 // close reports whether an attempt has no answer yet.
@@ -121,16 +123,15 @@ func (w *worker) pull(ctx context.Context, leases, operations int) (answer pulle
 			sent := time.Now()
 			// A repeated pull waits only for the rest of its time. So it ends in time, also if a gateway cuts each long request.
 			wait := max(pullWait-sent.Sub(began), 0)
-			request.WaitMilliseconds = proto.Uint64(uint64(wait.Milliseconds()))
+			request.WaitMilliseconds = new(uint64(wait.Milliseconds()))
 			request.Leases = uint32(leases)
 			request.MaxOperations = uint32(operations)
 			request.MaxBytes = uint32(w.pulls.transfer.bytes)
 			response := &raftlogv1.PullResponse{}
-			f := w.client.invokeConsumers(ctx, l, raftlogv1.Consumers_Pull_FullMethodName, request, response)
+			f := l.invoke(ctx, raftlogv1.Consumers_Pull_FullMethodName, request, response)
 			if f == nil {
-				w.pulls.answered(request)
 				w.pulls.transfer.answered(weightOf(response), time.Since(sent), leaseTimeoutOf(response))
-				answer = pulled{response, sent}
+				answer = pulled{response, request.GetNumber(), sent}
 			} else if f.reason == "" {
 				w.pulls.transfer.unanswered(time.Since(sent), wait)
 			}
@@ -149,7 +150,7 @@ func (w *worker) closePulls(ctx context.Context) (pulled, error) {
 	err := w.client.repeatConsumers(ctx, "pull", func(l link) *failure {
 		return l.invoke(ctx, raftlogv1.Consumers_Pull_FullMethodName, w.pulls.beginClosing(), response)
 	})
-	return pulled{response, time.Now()}, err
+	return pulled{response: response, sent: time.Now()}, err
 }
 
 func weightOf(response *raftlogv1.PullResponse) int {

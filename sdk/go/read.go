@@ -31,6 +31,8 @@ type Operation struct {
 	// ResumeToken continues a watch exactly after this operation, also in another process: see [Selection.ResumeToken]. Store it in the
 	// same transaction as the effect of the operation. It is empty in reads.
 	ResumeToken string
+	// DerivedID is set if a schedule has fired the operation, or a state machine has emitted it. [Delivery.ID] then returns it.
+	DerivedID string
 }
 
 // Erased reports whether the operation is a stub: its data are "erased", and its only header is erased: true. An erasure leaves stubs,
@@ -47,7 +49,7 @@ type Selection struct {
 	// From is the first index; 0 means 1.
 	From uint64
 	// Since starts with the first operation at or after this time, but not before From. If there is none yet, it starts with the next
-	// operation. It needs a cluster of version 0.3.0.
+	// operation.
 	Since time.Time
 	// ResumeToken starts after the [Operation] or [Batch] of a watch that had this token, instead of at From or Since. It is not for reads.
 	ResumeToken string
@@ -182,11 +184,6 @@ func (s Selection) sinceMicros() uint64 {
 	return uint64(max(s.Since.Add(time.Microsecond-1).UnixMicro(), 0))
 }
 
-// isSelective reports whether the selection has anything that replicators of version 0.1.0 ignore.
-func (s Selection) isSelective() bool {
-	return s.hasFilter() || s.Limit != 0 || s.Last != 0
-}
-
 func operationOf(logged *raftlogv1.LoggedOperation) Operation {
 	return Operation{
 		Index:               logged.GetIndex(),
@@ -198,5 +195,6 @@ func operationOf(logged *raftlogv1.LoggedOperation) Operation {
 		Submitter:           logged.GetSubmitter(),
 		SubmissionContinues: logged.GetSubmissionContinues(),
 		ResumeToken:         logged.GetResumeToken(),
+		DerivedID:           logged.GetDerivedId(),
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -67,7 +66,7 @@ func TestBrokenReadContinuesWhereItWas(t *testing.T) {
 	}
 }
 
-func TestReadTriesOtherMembersForAFilterAndForDroppedOperations(t *testing.T) {
+func TestReadTriesOtherMembersForDroppedOperations(t *testing.T) {
 	t.Parallel()
 	member := func(response *raftlogv1.ReadResponse, first string) string {
 		return (&fakeNode{read: func(_ *raftlogv1.ReadRequest, stream raftlogv1.OperationLog_ReadServer) error {
@@ -78,32 +77,18 @@ func TestReadTriesOtherMembersForAFilterAndForDroppedOperations(t *testing.T) {
 		}}).start(t)
 	}
 	through := uint64(2)
-	old := member(&raftlogv1.ReadResponse{Operations: logged(1, 2)}, "")
 	whole := member(&raftlogv1.ReadResponse{Operations: logged(2), SearchedThrough: &through}, "")
 	read := func(addresses string) (History, error) {
 		return connect(t, addresses).Read(t.Context(), Selection{Subjects: []string{"s"}})
 	}
-	equal(t, summary(must(read(old+","+member(nil, "9")+","+whole)).Operations), "2:x")
-	_, err := read(old)
-	fails(t, err, "", NotAppended)
-	_, err = read(member(nil, "5") + "," + member(nil, "9"))
+	equal(t, summary(must(read(member(nil, "9")+","+whole)).Operations), "2:x")
+	_, err := read(member(nil, "5") + "," + member(nil, "9"))
 	equal(t, as[*HistoryDroppedError](t, err).FirstIndex, 5)
 }
 
-func TestReadRejectsAMemberThatIgnoresItsTime(t *testing.T) {
+func TestAServerThatLacksTheCallIsNotTriedAgain(t *testing.T) {
 	t.Parallel()
-	member := func(response *raftlogv1.ReadResponse) string {
-		return (&fakeNode{read: func(_ *raftlogv1.ReadRequest, stream raftlogv1.OperationLog_ReadServer) error {
-			return stream.Send(response)
-		}}).start(t)
-	}
-	old := member(&raftlogv1.ReadResponse{Operations: logged(1, 2)})
-	current := member(&raftlogv1.ReadResponse{Operations: logged(2), SinceIndex: 2})
-	since := Selection{Since: time.Now()}
-	equal(t, summary(must(connect(t, old+","+current).Read(t.Context(), since)).Operations), "2:x")
-	_, err := connect(t, old).Read(t.Context(), since)
-	fails(t, err, "", NotAppended)
-	_, err = connect(t, old).Subjects(t.Context(), SubjectQuery{})
+	_, err := connect(t, (&fakeNode{}).start(t)).Subjects(t.Context(), SubjectQuery{})
 	fails(t, err, "", NotAppended)
 }
 
@@ -147,21 +132,14 @@ func TestInvalidSelectionIsRefusedAtOnce(t *testing.T) {
 
 func TestEachOperationOfAWatchHasATokenOfItsOwn(t *testing.T) {
 	t.Parallel()
-	const cluster = "1.00000000000000c1"
-	for _, c := range []struct{ ofMessage, sent, want string }{
-		{cluster + "000000000000002000000000000000ff", "", cluster + "000000000000000900000000000000ab " + cluster + "000000000000000a00000000000000ab"},
-		{cluster + "000000000000002000000000000000ff", "own", "own own"},
-		{"other", "", " other"},
-	} {
-		node := &fakeNode{watch: func(_ *raftlogv1.WatchRequest, stream raftlogv1.OperationLog_WatchServer) error {
-			operations := []*raftlogv1.LoggedOperation{{Index: 9, RunningHash: 0xab, ResumeToken: c.sent}, {Index: 10, RunningHash: 0xab, ResumeToken: c.sent}}
-			return stream.Send(&raftlogv1.WatchResponse{Operations: operations, ResumeToken: c.ofMessage})
-		}}
-		for batch, err := range connect(t, node.start(t)).WatchBatches(t.Context(), Selection{From: 9}) {
-			operations := must(batch, err).Operations
-			equal(t, operations[0].ResumeToken+" "+operations[1].ResumeToken, c.want)
-			break
-		}
+	node := &fakeNode{watch: func(_ *raftlogv1.WatchRequest, stream raftlogv1.OperationLog_WatchServer) error {
+		operations := []*raftlogv1.LoggedOperation{{Index: 9, ResumeToken: "a"}, {Index: 10, ResumeToken: "b"}}
+		return stream.Send(&raftlogv1.WatchResponse{Operations: operations, ResumeToken: "c"})
+	}}
+	for batch, err := range connect(t, node.start(t)).WatchBatches(t.Context(), Selection{From: 9}) {
+		operations := must(batch, err).Operations
+		equal(t, operations[0].ResumeToken+operations[1].ResumeToken+batch.ResumeToken, "abc")
+		break
 	}
 }
 

@@ -5,19 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
-const (
-	schedulePrefix = "$schedule/"
-	// A version with schedules has this key in the metadata of an invalid submission with a schedule.
-	schedulesSupportedKey = "schedules"
-	lacksSchedules        = "a member has a version without schedules: upgrade all members"
-)
+const schedulePrefix = "$schedule/"
 
 // A ScheduleTime says when a schedule is due, up to ten years ahead. [At] and [After] return one. The cluster rejects the zero value.
 type ScheduleTime struct {
@@ -74,7 +68,7 @@ type PendingSchedule struct {
 }
 
 // SetSchedule has the cluster append an operation later, exactly once and never early. It replaces a pending schedule with the same
-// subject and name. A name has 1 to 64 of a-z, 0-9, ".", "_" and "-". The cluster has to be an event store at feature level 6.
+// subject and name. A name has 1 to 64 of a-z, 0-9, ".", "_" and "-". No member may have a retention cap.
 //
 // Options and errors are those of [Client.Append]. Conditions apply now, and not when the schedule fires.
 func (c *Client) SetSchedule(ctx context.Context, operation NewOperation, name string, due ScheduleTime, opts ...AppendOption) (PendingSchedule, error) {
@@ -145,9 +139,6 @@ func (c *Client) Schedules(ctx context.Context, query ScheduleQuery) (SchedulePa
 	if err != nil {
 		return SchedulePage{}, err
 	}
-	if !response.GetListsSchedules() {
-		return SchedulePage{}, invalid(action, ReasonFeatureUnavailable, errors.New(lacksSchedules))
-	}
 	return schedulePageOf(query, response), nil
 }
 
@@ -170,12 +161,3 @@ func schedulePageOf(query ScheduleQuery, response *raftlogv1.ListSubjectsRespons
 }
 
 func dueTimeOf(micros uint64) time.Time { return time.UnixMicro(int64(micros)).UTC() }
-
-// explainMissingSchedules replaces the failure from a version without schedules, which takes their subjects for reserved ones.
-func (s *submission) explainMissingSchedules(f *failure) *failure {
-	isSchedule := func(o *raftlogv1.NewOperation) bool { return strings.HasPrefix(o.GetSubject(), schedulePrefix) }
-	if f.reason != ReasonInvalidOperation || f.metadata[schedulesSupportedKey] != "" || !slices.ContainsFunc(s.message.Operations, isSchedule) {
-		return f
-	}
-	return &failure{class: refused, address: f.address, reason: ReasonFeatureUnavailable, message: lacksSchedules}
-}

@@ -142,10 +142,10 @@ func TestCertificatesAndTokensFollowTheirFiles(t *testing.T) {
 		fails(t, err, ReasonForbidden, NotAppended)
 	})
 	for words, options := range map[string][]Option{
-		"UNAUTHENTICATED":                  {trust},
-		"unknown authority":                {WithCAFile(path("other-ca.crt"))},
-		"check WithCAFile and WithServerN": {trust, WithServerName("elsewhere")},
-		"signed by no CA":                  {trust, WithCertificateFiles(path("eve.crt"), path("eve.key"))},
+		"UNAUTHENTICATED":      {trust},
+		"not trusted here":     {WithCAFile(path("other-ca.crt"))},
+		"is not for elsewhere": {trust, WithServerName("elsewhere")},
+		"signed by no CA":      {trust, WithCertificateFiles(path("eve.crt"), path("eve.key"))},
 	} {
 		_, err := connect(t, address, options...).Append(ctx, operation("x"))
 		if OutcomeOf(err) != NotAppended || !strings.Contains(err.Error(), words) || strings.Contains(err.Error(), "deadline") {

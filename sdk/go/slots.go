@@ -207,11 +207,6 @@ func (r report) acks() []*raftlogv1.Acknowledgement {
 
 // reported takes the response to a report.
 func (w *worker) reported(r report, response *raftlogv1.AcknowledgeResponse) {
-	if !response.GetPostponed() && !w.hasWarnedOfPostponing && slices.ContainsFunc(r.ended, (*lease).isPostponed) {
-		w.hasWarnedOfPostponing = true
-		w.client.options.log().Warn("the cluster cannot postpone yet, so it counts a failed attempt and waits at most an hour: "+
-			"upgrade all members and archivers, and see `raftctl feature-level`", "consumer", w.name)
-	}
 	lost := response.GetLost()
 	slices.Sort(lost)
 	isLost := func(l *lease) bool {

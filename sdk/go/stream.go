@@ -162,25 +162,22 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 	defer cancel()
 	// Only the time in which the stream is waited for counts, not that in the caller's loop.
 	began := time.Now()
-	asked := r.rest
+	hasLimit := r.rest.Limit != 0
 	waitingSince := began
 	stop := r.limitWait(ctx, l.socket, cancel)
 	receive, err := r.open(ctx, l)
 	stop()
-	for isFirst := true; err == nil; isFirst = false {
+	for err == nil {
 		var message logMessage
 		waitingSince = time.Now()
 		stop = r.limitWait(ctx, l.socket, cancel)
 		message, err = receive()
 		stop()
-		if isFirst && (err == nil || err == io.EOF) && isIgnored(asked, message) {
-			return &failure{class: unusable, address: address, message: "its version cannot select operations, resume or read from a time: upgrade the cluster"}
-		}
 		if err != nil {
 			break
 		}
 		before := r.cursor
-		batch, problem := r.advance(message, asked.Limit != 0)
+		batch, problem := r.advance(message, hasLimit)
 		if problem != nil {
 			return &failure{class: refused, address: address, message: problem.Error() + ": do not use its answers, and see its log"}
 		}
@@ -248,13 +245,6 @@ func (r *reader) limitWait(ctx context.Context, s *socket, cancel func()) (stop 
 	}
 }
 
-// isIgnored reports whether the first message of a stream is from a replicator that does not know a part of the request.
-func isIgnored(asked Selection, first logMessage) bool {
-	lacksToken := asked.ResumeToken != "" && len(first.operations) > 0 && first.resumeToken == ""
-	lacksTime := asked.sinceMicros() != 0 && first.sinceIndex == 0
-	return lacksToken || lacksTime || (asked.isSelective() && first.searchedThrough == nil)
-}
-
 // open begins a stream at the cursor, and returns the function that receives its messages.
 func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), error) {
 	if r.isNewLoad {
@@ -278,7 +268,7 @@ func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), 
 				return logMessage{}, err
 			}
 			return logMessage{
-				response.Operations, response.SearchedThrough, response.ResumeToken, response.SinceIndex,
+				response.Operations, response.GetSearchedThrough(), response.ResumeToken, response.SinceIndex,
 				response.ExpiredThrough, response.ExpiryChecksum,
 			}, nil
 		}, err
@@ -306,5 +296,5 @@ func receiveOnce(response *raftlogv1.ReadResponse) func() (logMessage, error) {
 }
 
 func readMessageOf(response *raftlogv1.ReadResponse) logMessage {
-	return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex, response.ExpiredThrough, response.ExpiryChecksum}
+	return logMessage{response.Operations, response.GetSearchedThrough(), "", response.SinceIndex, response.ExpiredThrough, response.ExpiryChecksum}
 }

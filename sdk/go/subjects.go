@@ -43,8 +43,7 @@ type SubjectPage struct {
 }
 
 // Subjects returns a page of the subjects, each with its latest operation. It includes all operations that were acknowledged before the
-// call. Instead of leaving out subjects whose operations were dropped, it fails with a [*HistoryDroppedError]. It needs a cluster of
-// version 0.3.0.
+// call. Instead of leaving out subjects whose operations were dropped, it fails with a [*HistoryDroppedError].
 func (c *Client) Subjects(ctx context.Context, query SubjectQuery) (SubjectPage, error) {
 	request := &raftlogv1.ListSubjectsRequest{
 		Prefix:         query.Prefix,

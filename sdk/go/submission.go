@@ -29,7 +29,7 @@ type NewOperation struct {
 	// Subject is what the operation is about, such as "orders/42": up to 256 bytes of UTF-8 without control characters, or empty.
 	// Subjects that begin with "$" are reserved.
 	Subject string
-	// Headers has up to 32 pairs (16 below feature level 5), with 4 KiB in all. Names consist of a-z, 0-9 and "-",
+	// Headers has up to 32 pairs, with 4 KiB in all. Names consist of a-z, 0-9 and "-",
 	// and values have no control characters.
 	Headers map[string]string
 }

@@ -7,24 +7,14 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync/atomic"
-	"time"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
 const (
-	traceParent = "traceparent"
-	traceState  = "tracestate"
-	// fewHeadersMax takes the place of headersMax below feature level 5.
-	fewHeadersMax   = 16
+	traceParent     = "traceparent"
+	traceState      = "tracestate"
 	headersBytesMax = 4 << 10
-	// From tracesFeatureLevel on, the cluster ignores the context when it compares a repeated idempotency key.
-	tracesFeatureLevel = 5
-	// While that level is not known to be reached, the client asks again after levelInterval.
-	levelInterval = 10 * time.Second
-	// The question gets this part of the time of an append.
-	levelTimeoutDivisor = 4
 )
 
 // A Propagator is a TextMapPropagator of OpenTelemetry, and Carrier its TextMapCarrier. So this module needs no dependency on them.
@@ -38,8 +28,7 @@ type Propagator[Carrier any] interface {
 //	client, err := raftlog.New(addresses, raftlog.WithTraces(propagation.TraceContext{}))
 //
 // An append stores the W3C trace context of its caller in the headers traceparent and tracestate, and the context of a [Handler] has
-// that of its operation. Nothing is added to an operation that has one of these headers or no room for them, or below feature level 5
-// to an append with an idempotency key.
+// that of its operation. Nothing is added to an operation that has one of these headers or no room for them.
 //
 // WithTraces panics unless Carrier is an interface with no other methods than those of a TextMapCarrier.
 func WithTraces[Carrier any](propagator Propagator[Carrier]) Option {
@@ -59,9 +48,6 @@ func WithTraces[Carrier any](propagator Propagator[Carrier]) Option {
 type traces struct {
 	inject  func(context.Context, traceHeaders)
 	extract func(context.Context, traceHeaders) context.Context
-
-	hasLevel atomic.Bool
-	askedAt  atomic.Pointer[time.Time]
 }
 
 // traceHeaders is a TextMapCarrier.
@@ -86,8 +72,7 @@ func (c *Client) storeTraceContext(ctx context.Context, call *appendCall) {
 	}
 	current := traceHeaders{}
 	c.options.traces.inject(ctx, current)
-	// An older cluster would refuse a key that is repeated from another span.
-	if current[traceParent] == "" || call.hasKey && !c.hasTracesLevel(ctx, call.deadline) {
+	if current[traceParent] == "" {
 		return
 	}
 	targets := slices.DeleteFunc(slices.Clone(call.message.Operations), hasTraceContext)
@@ -119,32 +104,9 @@ func hasRoom(headers map[string]string, size int) bool {
 	for name, value := range headers {
 		size += len(name) + len(value)
 	}
-	return len(headers) != fewHeadersMax && len(headers) != headersMax && size <= headersBytesMax
+	return len(headers) < headersMax && size <= headersBytesMax
 }
 
 func isPrintableASCII(value string) bool {
 	return value != "" && !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' })
-}
-
-// hasTracesLevel reports whether the cluster is known to have tracesFeatureLevel.
-func (c *Client) hasTracesLevel(ctx context.Context, deadline time.Time) bool {
-	t := c.options.traces
-	if asked := t.askedAt.Load(); t.hasLevel.Load() || asked != nil && time.Since(*asked) < levelInterval {
-		return t.hasLevel.Load()
-	}
-	asking, cancel := context.WithTimeout(ctx, time.Until(deadline)/levelTimeoutDivisor)
-	defer cancel()
-	var response raftlogv1.GetStatusResponse
-	err := c.repeat(asking, attempts{action: "get the status"}, func(l link) *failure {
-		return l.invoke(asking, raftlogv1.Operations_GetStatus_FullMethodName, &raftlogv1.GetStatusRequest{}, &response)
-	})
-	if err == nil && response.GetStatus().GetFeatureLevel() >= tracesFeatureLevel {
-		t.hasLevel.Store(true)
-	}
-	// A caller that has given up says nothing about the cluster.
-	if ctx.Err() == nil {
-		now := time.Now()
-		t.askedAt.Store(&now)
-	}
-	return t.hasLevel.Load()
 }

@@ -14,9 +14,7 @@ const (
 	workerTick = 100 * time.Millisecond
 	// A busy worker asks who leads at this interval. A follower would go on forwarding for ever.
 	leaderInterval = 5 * time.Second
-	// Version 0.3.0 ignores the closing pull. So at a stop, the pull before it stays open this long after the last acknowledgement. Its
-	// answer may be on its way, even with the queues that were just released, and those leases would have to expire.
-	lastPullWait = 250 * time.Millisecond
+	// At a stop, the last acknowledgements get this time.
 	lastAcksWait = 5 * time.Second
 )
 
@@ -51,8 +49,6 @@ type worker struct {
 	acknowledging    chan answer[*raftlogv1.AcknowledgeResponse]
 	// reporting is the content of acknowledging.
 	reporting report
-
-	hasWarnedOfPostponing bool
 }
 
 type answer[T any] struct {
@@ -110,6 +106,10 @@ func (w *worker) run(ctx context.Context) error {
 				w.closing = inBackground(func() (pulled, error) { return w.closePulls(requests) })
 			}
 		case <-drained:
+			if len(w.running) > 0 && handlers.Err() == nil {
+				w.client.options.log().Warn("the stop cancels handlers, so their operations may come again: raise WithDrain to let them finish",
+					"consumer", w.name)
+			}
 			cancelHandlers(context.Cause(stopping))
 		case <-closed:
 			closed = nil
@@ -117,6 +117,7 @@ func (w *worker) run(ctx context.Context) error {
 		case pulled := <-w.pulling:
 			w.pulling = nil
 			failure = cmp.Or(failure, pulled.err)
+			w.pulls.taken(pulled.response)
 			w.pace.isLimited = pulled.response.response.GetLimited()
 			w.pace.answered(len(pulled.response.response.GetLeases()))
 			w.take(pulled.response)
@@ -173,7 +174,7 @@ func (w *worker) sendRequests(ctx context.Context) {
 // mayEnd reports whether a worker without handlers has waited long enough for its last requests.
 func (w *worker) mayEnd(waited time.Duration) bool {
 	if w.acknowledging == nil {
-		return w.closing == nil && (w.pulling == nil || waited >= lastPullWait)
+		return w.closing == nil
 	}
 	if waited >= lastAcksWait {
 		w.client.options.log().Warn("the last acknowledgements got no answer, so their operations may come again", "consumer", w.name)

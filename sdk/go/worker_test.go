@@ -120,7 +120,9 @@ func TestLeasesThatWerePulledAheadAreGivenBackWhenHandlersHang(t *testing.T) {
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error)
-	go func() { ended <- client.Consume(ctx, "a", ConsumerSettings{}, handler, WithConcurrency(concurrency)) }()
+	go func() {
+		ended <- client.Consume(ctx, "a", ConsumerSettings{}, handler, WithConcurrency(concurrency), WithDrain(0))
+	}()
 	testcluster.Eventually(t, "only the leases of handlers", func() bool {
 		return hanging.Load() == concurrency && node.openLeases() == concurrency
 	})

@@ -19,7 +19,7 @@ for (const file of ["index.mjs", "index.d.mts", "testing.mjs", "testing.d.mts"])
   writeFileSync(`dist/commonjs/${file}`, `export * from "./${file.split(".")[0]}.js";\n`);
 }
 
-// With its default target, tsc refuses the marker of private fields.
+// With its default target, TypeScript 5 refuses the marker of private fields.
 for (const file of readdirSync("dist/commonjs").filter((name) => name.endsWith(".d.ts"))) {
   const path = `dist/commonjs/${file}`;
   writeFileSync(path, readFileSync(path, "utf8").replace(/^ *#private;\n/gm, ""));

@@ -53,13 +53,18 @@ spec:
                 type: string
             type: object
           spec:
+            default: {}
             description: "A replicated operation log: Raft nodes, each with a replicator that executes committed operations."
             properties:
               access:
-                description: Permissions of clients. By default, every client may do everything.
+                description: |-
+                  Permissions of clients. Without this field and tls.clients: Require, every ServiceAccount of the cluster's namespace may submit, read
+                  and consume, and nobody else may do anything. A cluster that the operator has found open stays open until anonymous is set.
                 properties:
                   anonymous:
-                    description: "Permissions of clients that do not authenticate. By default they have all but erase, and with tls.clients: Require none."
+                    description: |-
+                      Permissions of clients that do not authenticate. By default they have none, except in a cluster that the operator has found
+                      open: there they have all but erase until this field or tls.clients: Require is set.
                     items:
                       enum:
                       - submit
@@ -116,12 +121,15 @@ spec:
                               minLength: 1
                               type: string
                             serviceAccount:
-                              description: "A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME."
+                              description: |-
+                                A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME, or NAMESPACE/* for all of a namespace except that of
+                                the cluster's web UI.
                               maxLength: 317
                               type: string
                               x-kubernetes-validations:
-                              - message: "serviceAccount in access.rules must be NAMESPACE/NAME: write for example shop/checkout"
-                                rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                              - message: "serviceAccount in access.rules must be NAMESPACE/NAME or NAMESPACE/*: write for example shop/checkout"
+                                rule: >-
+                                  self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/([*]|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$')
                             uri:
                               description: A URI in the client's certificate, such as `spiffe://example.com/checkout`.
                               maxLength: 2048
@@ -190,12 +198,15 @@ spec:
                               minLength: 1
                               type: string
                             serviceAccount:
-                              description: "A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME."
+                              description: |-
+                                A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME, or NAMESPACE/* for all of a namespace except that of
+                                the cluster's web UI.
                               maxLength: 317
                               type: string
                               x-kubernetes-validations:
-                              - message: "serviceAccount in access.rules must be NAMESPACE/NAME: write for example shop/checkout"
-                                rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                              - message: "serviceAccount in access.rules must be NAMESPACE/NAME or NAMESPACE/*: write for example shop/checkout"
+                                rule: >-
+                                  self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/([*]|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$')
                             uri:
                               description: A URI in the client's certificate, such as `spiffe://example.com/checkout`.
                               maxLength: 2048
@@ -1210,8 +1221,8 @@ spec:
                 type: object
               allowErasure:
                 description: |-
-                  Whether clients can erase operations while the cluster runs. This needs replicator.retention.all and the executor none. With access,
-                  a client also needs the permission erase. A change restarts the pods.
+                  Whether clients can erase operations while the cluster runs. This excludes a cap in replicator.retention, and the executors http,
+                  exec and stateMachine. A client also needs the permission erase, unless the cluster is open. A change restarts the pods.
                 type: boolean
               archive:
                 description: >-
@@ -1228,14 +1239,17 @@ spec:
                     - message: archive.endpoint must begin with https:// or http://
                       rule: self.matches('^(https?://[^@?# ]+)?$')
                   eraseAfter:
-                    description: |-
-                      How long the archive keeps the data of erased operations, so that a restore can undo a mistaken erasure; m is minutes. The default
-                      is 7d.
+                    description: >-
+                      How long the archive keeps the data of erased operations, so that a restore can
+                      undo a mistaken erasure. The default is 7d.
                     maxLength: 6
                     type: string
                     x-kubernetes-validations:
                     - message: archive.eraseAfter must be a whole number of s, m, h or d, such as 7d
                       rule: self.matches('^(0|[1-9][0-9]{0,4})(s|m|h|d)$')
+                    - message: "m in archive.eraseAfter would be minutes, not months: write for example 4320h for six months, or 360s for six minutes"
+                      optionalOldSelf: true
+                      rule: "!self.endsWith('m') || (oldSelf.hasValue() && oldSelf.value() == self)"
                   flushInterval:
                     default: 60s
                     description: The longest time until a committed operation is in the archive.
@@ -1249,12 +1263,15 @@ spec:
                     default: 30d
                     description: >-
                       The cluster can be restored as it was at any time within this period, such as
-                      30d; m is minutes. Older objects are deleted.
+                      30d. Older objects are deleted.
                     maxLength: 6
                     type: string
                     x-kubernetes-validations:
                     - message: archive.keep must be a whole number of m, h or d, such as 30d
                       rule: self.matches('^[1-9][0-9]{0,4}(m|h|d)$')
+                    - message: "m in archive.keep would be minutes, not months: write for example 4320h for six months, or 1h for an hour"
+                      optionalOldSelf: true
+                      rule: "!self.endsWith('m') || (oldSelf.hasValue() && oldSelf.value() == self)"
                   secretName:
                     description: >-
                       The Secret with the environment variables for the store, such as
@@ -1341,9 +1358,9 @@ spec:
                             (has(self.subjects) && self.subjects.size() > 0) || (has(self.indexes) &&
                             self.indexes.size() > 0)
                       ignoreErasures:
-                        description: |-
-                          The indexes of `$erase` operations that the restore undoes. This works until archive.eraseAfter of the archived cluster has passed.
-                          Nodes before version 0.4.0 refuse it.
+                        description: >-
+                          The indexes of `$erase` operations that the restore undoes. This works until
+                          archive.eraseAfter of the archived cluster has passed.
                         items:
                           format: int64
                           minimum: 1.0
@@ -1352,9 +1369,9 @@ spec:
                         type: array
                         x-kubernetes-list-type: atomic
                       ignoreExpiry:
-                        description: |-
-                          The restore brings back expired operations, so the volumes need room for them. Correct `expire` too, or they expire again. Nodes
-                          before version 0.5.0 refuse it.
+                        description: >-
+                          The restore brings back expired operations, so the volumes need room for them.
+                          Correct `expire` too, or they expire again.
                         type: boolean
                       secretName:
                         description: The Secret with the environment variables for the store.
@@ -1538,29 +1555,30 @@ spec:
                   rule: >-
                     self.all(variable, !(variable.name in ['LOG_FORMAT', 'POD_NAME',
                     'RAFT_ADVERTISE', 'RAFT_CORS_ORIGINS', 'RAFT_DATA_DIR', 'RAFT_ELECTION_TIMEOUT',
-                    'RAFT_HEARTBEAT_INTERVAL', 'RAFT_HTTP_API', 'RAFT_HTTP_API_HOSTS', 'RAFT_HTTP_LISTEN',
-                    'RAFT_ID', 'RAFT_LISTEN', 'RAFT_PEERS', 'RAFT_PEER_LISTEN', 'RAFT_REPLICATOR',
-                    'RAFT_SNAPSHOT_EVERY_BYTES', 'RAFT_SNAPSHOT_EVERY_OPERATIONS', 'REPLICATE_LISTEN',
-                    'REPLICATOR_ATTEMPTS_MAX', 'REPLICATOR_ATTEMPT_TIMEOUT', 'REPLICATOR_BATCH',
-                    'REPLICATOR_DATA_DIR', 'REPLICATOR_EXECUTE_ON', 'REPLICATOR_EXECUTOR',
+                    'RAFT_EXPIRE_FILE', 'RAFT_HEARTBEAT_INTERVAL', 'RAFT_HTTP_API', 'RAFT_HTTP_API_HOSTS',
+                    'RAFT_HTTP_LISTEN', 'RAFT_ID', 'RAFT_LISTEN', 'RAFT_PEERS', 'RAFT_PEER_LISTEN',
+                    'RAFT_REPLICATOR', 'RAFT_SNAPSHOT_EVERY_BYTES', 'RAFT_SNAPSHOT_EVERY_OPERATIONS',
+                    'REPLICATE_LISTEN', 'REPLICATOR_ATTEMPTS_MAX', 'REPLICATOR_ATTEMPT_TIMEOUT',
+                    'REPLICATOR_BATCH', 'REPLICATOR_DATA_DIR', 'REPLICATOR_EXECUTE_ON', 'REPLICATOR_EXECUTOR',
                     'REPLICATOR_EXEC_COMMAND', 'REPLICATOR_EXEC_MODE', 'REPLICATOR_HTTP_CA',
-                    'REPLICATOR_HTTP_CONTENT_TYPE', 'REPLICATOR_HTTP_HEADERS', 'REPLICATOR_HTTP_IDEMPOTENCY_KEY',
-                    'REPLICATOR_HTTP_LISTEN', 'REPLICATOR_HTTP_SIGNING_SECRET_FILE', 'REPLICATOR_HTTP_TOKEN_FILE',
-                    'REPLICATOR_HTTP_URL', 'REPLICATOR_LISTEN', 'REPLICATOR_ON_FAILURE',
-                    'REPLICATOR_PARALLEL', 'REPLICATOR_PARKED_MAX', 'REPLICATOR_PARK_AFTER',
+                    'REPLICATOR_HTTP_CONTENT_TYPE', 'REPLICATOR_HTTP_HEADERS',
+                    'REPLICATOR_HTTP_IDEMPOTENCY_KEY', 'REPLICATOR_HTTP_LISTEN', 'REPLICATOR_HTTP_SIGNING_SECRET_FILE',
+                    'REPLICATOR_HTTP_TOKEN_FILE', 'REPLICATOR_HTTP_URL', 'REPLICATOR_LISTEN',
+                    'REPLICATOR_ON_FAILURE', 'REPLICATOR_PARALLEL', 'REPLICATOR_PARKED_MAX', 'REPLICATOR_PARK_AFTER',
                     'REPLICATOR_RETAIN_AGE', 'REPLICATOR_RETAIN_BYTES', 'REPLICATOR_RETAIN_OPERATIONS',
                     'REPLICATOR_RETRY_BACKOFF', 'REPLICATOR_STATE_MACHINE', 'RUST_LOG']))
               expire:
                 description: |-
-                  Rules that remove the operations of a prefix at an age. All other subjects are kept. This needs replicator.retention.all and the
-                  executor none. A change restarts the pods, and a new or shorter rule acts an hour later.
+                  Rules that remove the operations of a prefix at an age. All other subjects are kept. This excludes a cap in
+                  replicator.retention. A change restarts no pod. A removed or longer rule applies within seconds, and a new or shorter one an hour
+                  later.
                 items:
                   description: A rule by which the operations of a prefix expire.
                   properties:
                     after:
                       description: >-
                         The age at which an operation expires, unless a consumer has yet to handle it,
-                        such as 7d; m is minutes.
+                        such as 7d. Write minutes as seconds.
                       maxLength: 8
                       type: string
                       x-kubernetes-validations:
@@ -1597,6 +1615,15 @@ spec:
                 x-kubernetes-validations:
                 - message: "the prefixes in expire may not overlap, as jobs/ and jobs/mail/ do: give each subject at most one rule"
                   rule: self.all(one, self.exists_one(other, other.prefix.startsWith(one.prefix)))
+                - message: "m in an age of expire would be minutes, not months: write for example 180d for six months, or 360s for six minutes"
+                  optionalOldSelf: true
+                  rule: >-
+                    self.all(one, !(one.after.endsWith('m') || (has(one.atLatest) &&
+                    one.atLatest.endsWith('m'))) || false) || oldSelf.hasValue()
+                - message: "m in an age of expire would be minutes, not months: write for example 180d for six months, or 360s for six minutes"
+                  rule: >-
+                    self.all(one, !(one.after.endsWith('m') || (has(one.atLatest) &&
+                    one.atLatest.endsWith('m'))) || one in oldSelf)
               hibernate:
                 description: |-
                   While this is true, all pods are stopped, also those of the cluster's RaftConsumers. Volumes and members stay. The archiver catches
@@ -1687,7 +1714,7 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   replicator:
-                    description: Image with raft-replicator.
+                    description: Image with raft-replicator, of the same version as the node.
                     maxLength: 512
                     minLength: 1
                     nullable: true
@@ -1880,7 +1907,9 @@ spec:
                     - leader
                     type: string
                   executor:
-                    description: "The executor: exactly one of log, none, http, exec and stateMachine. The default is log."
+                    description: |-
+                      The executor: exactly one of log, none, http, exec and stateMachine. Without it, replicators print no data of an event with
+                      a subject. To end http, exec or stateMachine, name another executor, such as none.
                     properties:
                       exec:
                         description: Runs a command in the replicator's container.
@@ -2131,10 +2160,10 @@ spec:
                         - url
                         type: object
                       log:
-                        description: Prints each operation to the replicator's log.
+                        description: Prints each operation, with all its data, to the replicator's log.
                         type: object
                       none:
-                        description: "Counts each operation as executed, and prints none: for an event store. Replicators of version 0.2.0 refuse to start with it."
+                        description: Counts each operation as executed, and prints nothing.
                         type: object
                       stateMachine:
                         description: Applies each operation to a state machine in a container of your own.
@@ -2518,7 +2547,7 @@ spec:
                               rule: "!(self in [5001, 5002, 6001, 8001, 9001])"
                           replay:
                             description: |-
-                              With replicator.retention.all: the state machine of a new member or of a restored cluster applies every operation from the first,
+                              Without a cap in replicator.retention: the state machine of a new member or of a restored cluster applies every operation from the first,
                               instead of starting from the newest snapshot.
                             nullable: true
                             type: boolean
@@ -2789,12 +2818,12 @@ spec:
                     type: object
                     x-kubernetes-map-type: atomic
                     x-kubernetes-validations:
-                    - message: "replicator.executor must name exactly one executor: keep one of log, http, exec and stateMachine, or none: {}, and remove the others (in a merge patch by null); for log, write log: {}, or leave executor out"
+                    - message: "replicator.executor must name exactly one executor: keep one of log, http, exec and stateMachine, or none: {}, and remove the others (in a merge patch by null); for the default, leave executor out"
                       rule: "[has(self.log), has(self.none), has(self.http), has(self.exec), has(self.stateMachine)].filter(given, given).size() == 1"
                   retention:
                     description: |-
-                      How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
-                      Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
+                      A cap on the history. By default there is none, and every operation is kept. Of several limits, the one that is reached first
+                      applies. A cap excludes schedules, expiry and erasure.
                     properties:
                       age:
                         description: The age of operations, such as 24h.
@@ -2805,10 +2834,13 @@ spec:
                         x-kubernetes-validations:
                         - message: replicator.retention.age must be at least 1s
                           rule: duration(self) >= duration('1s')
+                        - message: "m in replicator.retention.age would be minutes, not months: write for example 4320h for six months, or 360s for six minutes"
+                          optionalOldSelf: true
+                          rule: "!self.endsWith('m') || (oldSelf.hasValue() && oldSelf.value() == self)"
                       all:
                         description: |-
-                          Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
-                          Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
+                          false caps the history at a quarter of the volume, at most 4 GiB. true keeps every operation, as the default does, and also makes
+                          the executor of a new member execute all of them. Only false, or a limit, ends true: removing the field does not.
                         type: boolean
                       bytes:
                         description: The total size of operations, such as 256Mi.
@@ -3615,7 +3647,7 @@ spec:
                     default: Require
                     description: |-
                       Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a
-                      restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
+                      restart. Allow accepts plaintext, too.
                     enum:
                     - "Off"
                     - Allow
@@ -4086,7 +4118,9 @@ spec:
                       properties:
                         filling:
                           default: false
-                          description: Whether it has reached 80 percent, and has not fallen below 75 percent since.
+                          description: >-
+                            Whether its node expects it to be full soon, or it has reached 80 percent and
+                            has not fallen below 75 percent since.
                           type: boolean
                         usedPercent:
                           description: Used bytes in percent; updated at most every ten seconds.
@@ -4112,7 +4146,9 @@ spec:
                               format: int64
                               type: integer
                             message:
-                              description: The cause, in one line.
+                              description: >-
+                                Where to find the error, which may quote an operation; or how the container of
+                                the state machine has ended.
                               type: string
                             since:
                               description: Time of this operation's first failure.
@@ -4241,8 +4277,6 @@ spec:
                 nullable: true
                 type: string
             type: object
-        required:
-        - spec
         title: RaftCluster
         type: object
         x-kubernetes-validations:
@@ -4256,12 +4290,19 @@ spec:
           rule: "!self.metadata.name.matches('-(leader|peers|client)$')"
         - message: "bootstrap cannot be added, as it is for the first start: create a new RaftCluster"
           rule: "!has(self.spec.bootstrap) || has(oldSelf.spec.bootstrap)"
-        - message: "access.prefixRules limit nobody while clients without an identity may do everything: set access.anonymous, for example to [], or tls.clients: Require"
+        - message: "access.prefixRules need a spec that says what clients without an identity may do: set access.anonymous, for example to [], or tls.clients: Require"
           rule: "!has(self.spec.access) || !has(self.spec.access.prefixRules) || self.spec.access.prefixRules.size() == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)"
-        - message: "allowErasure needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and replicator.executor to none: {}"
-          rule: "!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator) && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))"
-        - message: "expire needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and replicator.executor to none: {}"
-          rule: "!has(self.spec.expire) || self.spec.expire.size() == 0 || (has(self.spec.replicator) && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))"
+        - message: "allowErasure cannot be combined with a cap on the history: remove it, or remove replicator.retention"
+          rule: "!has(self.spec.allowErasure) || !self.spec.allowErasure || !has(self.spec.replicator) || !has(self.spec.replicator.retention) || !(has(self.spec.replicator.retention.operations) || has(self.spec.replicator.retention.age) || has(self.spec.replicator.retention.bytes) || (has(self.spec.replicator.retention.all) && !self.spec.replicator.retention.all))"
+        - message: "expire cannot be combined with a cap on the history: remove it, or remove replicator.retention"
+          rule: "!has(self.spec.expire) || self.spec.expire.size() == 0 || !has(self.spec.replicator) || !has(self.spec.replicator.retention) || !(has(self.spec.replicator.retention.operations) || has(self.spec.replicator.retention.age) || has(self.spec.replicator.retention.bytes) || (has(self.spec.replicator.retention.all) && !self.spec.replicator.retention.all))"
+        - message: "a prefix in expire has no final separator, so it also matches longer names, as job matches jobless/1: write for example jobs/, or mean it by adding RAFT_FORCE_EXPIRE with the value true to env"
+          optionalOldSelf: true
+          rule: "!has(self.spec.expire) || (has(self.spec.env) && self.spec.env.exists(one, one.name == 'RAFT_FORCE_EXPIRE' && has(one.value) && one.value == 'true')) || self.spec.expire.all(one, one.prefix.matches('[[:punct:] ]$') || false) || oldSelf.hasValue()"
+        - message: "a prefix in expire has no final separator, so it also matches longer names, as job matches jobless/1: write for example jobs/, or mean it by adding RAFT_FORCE_EXPIRE with the value true to env"
+          rule: "!has(self.spec.expire) || (has(self.spec.env) && self.spec.env.exists(one, one.name == 'RAFT_FORCE_EXPIRE' && has(one.value) && one.value == 'true')) || self.spec.expire.all(one, one.prefix.matches('[[:punct:] ]$') || (has(oldSelf.spec.expire) && oldSelf.spec.expire.exists(old, old.prefix == one.prefix)))"
+        - message: "allowErasure cannot be combined with the executors http, exec and stateMachine, as they keep copies that an erasure does not reach: remove it, or set replicator.executor to none: {}"
+          rule: "!has(self.spec.allowErasure) || !self.spec.allowErasure || !has(self.spec.replicator) || !has(self.spec.replicator.executor) || has(self.spec.replicator.executor.none) || has(self.spec.replicator.executor.log)"
         - message: "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
           rule: "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap || (has(self.spec.bootstrap.archive) && has(oldSelf.spec.bootstrap.archive) && (!has(oldSelf.spec.bootstrap.archive.erase) || (has(self.spec.bootstrap.archive.erase) && self.spec.bootstrap.archive.erase == oldSelf.spec.bootstrap.archive.erase) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'NotErased'))) && (!has(oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(self.spec.bootstrap.archive.ignoreErasures) && self.spec.bootstrap.archive.ignoreErasures == oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ErasuresNotIgnored'))) && (!has(oldSelf.spec.bootstrap.archive.ignoreExpiry) || (has(self.spec.bootstrap.archive.ignoreExpiry) && self.spec.bootstrap.archive.ignoreExpiry == oldSelf.spec.bootstrap.archive.ignoreExpiry) || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ExpiryNotIgnored'))) && (has(self.spec.bootstrap.archive.url) ? has(oldSelf.spec.bootstrap.archive.url) && self.spec.bootstrap.archive.url == oldSelf.spec.bootstrap.archive.url : !has(oldSelf.spec.bootstrap.archive.url)) && (has(self.spec.bootstrap.archive.endpoint) ? has(oldSelf.spec.bootstrap.archive.endpoint) && self.spec.bootstrap.archive.endpoint == oldSelf.spec.bootstrap.archive.endpoint : !has(oldSelf.spec.bootstrap.archive.endpoint)) && (has(self.spec.bootstrap.archive.secretName) ? has(oldSelf.spec.bootstrap.archive.secretName) && self.spec.bootstrap.archive.secretName == oldSelf.spec.bootstrap.archive.secretName : !has(oldSelf.spec.bootstrap.archive.secretName)) && (has(self.spec.bootstrap.archive.clusterId) ? has(oldSelf.spec.bootstrap.archive.clusterId) && self.spec.bootstrap.archive.clusterId == oldSelf.spec.bootstrap.archive.clusterId : !has(oldSelf.spec.bootstrap.archive.clusterId)) && (has(self.spec.bootstrap.archive.targetIndex) ? has(oldSelf.spec.bootstrap.archive.targetIndex) && self.spec.bootstrap.archive.targetIndex == oldSelf.spec.bootstrap.archive.targetIndex : !has(oldSelf.spec.bootstrap.archive.targetIndex)) && (has(self.spec.bootstrap.archive.targetTime) ? has(oldSelf.spec.bootstrap.archive.targetTime) && self.spec.bootstrap.archive.targetTime == oldSelf.spec.bootstrap.archive.targetTime : !has(oldSelf.spec.bootstrap.archive.targetTime))) : has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'RestoreSkipped'))"
         - message: "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or choose a larger size"
@@ -5326,7 +5367,7 @@ spec:
               attemptTimeout:
                 description: |-
                   The cluster ends a lease that has made no progress for this long, and counts a failed attempt; at most 24h. Choose more than
-                  http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it. It needs feature level 5.
+                  http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it.
                 maxLength: 10
                 type: string
                 x-kubernetes-validations:
@@ -5356,7 +5397,7 @@ spec:
               delay:
                 description: |-
                   No operation is delivered before its time plus this delay, such as 30m or 7d; at most 400d. Without this field, the consumer keeps
-                  the delay that it has: 0s removes it. It needs feature level 5.
+                  the delay that it has: 0s removes it.
                 maxLength: 10
                 type: string
                 x-kubernetes-validations:
@@ -5615,7 +5656,7 @@ spec:
               maxLeases:
                 description: |-
                   The most queues that all pods together deliver at a time. Without this field, the consumer keeps the limit that it has: 0 removes
-                  it. It needs feature level 6.
+                  it.
                 format: int32
                 maximum: 1000000.0
                 minimum: 0.0
@@ -5623,7 +5664,7 @@ spec:
               maxRate:
                 description: |-
                   The most operations that all pods together deliver, retries included, such as 100/s, 30/m or 1000/h. Without this field, the
-                  consumer keeps the limit that it has: 0/s removes it. It needs feature level 6.
+                  consumer keeps the limit that it has: 0/s removes it.
                 maxLength: 32
                 type: string
                 x-kubernetes-validations:

@@ -49,7 +49,7 @@ spec:
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_instance]
           targetLabel: raftcluster
-      # Some metrics also have their names of version 0.1.0 (5b0c534).
+      # This drops the aliases that some metrics have.
       metricRelabelings:
         - action: keep
           sourceLabels: [__name__]

@@ -33,6 +33,11 @@ pub trait ObjectStoreBackend: Debug + Send + Sync {
     /// The URL, for messages.
     fn url(&self) -> &str;
 
+    /// The URL without links, and with one spelling for each archive.
+    fn canonical_url(&self) -> &str {
+        self.url()
+    }
+
     /// The server, if the URL does not determine it.
     fn server(&self) -> Option<&str> {
         None
@@ -53,6 +58,11 @@ pub trait ObjectStoreBackend: Debug + Send + Sync {
     /// Removes what interrupted writes have left under a prefix. In a bucket they leave nothing.
     fn remove_incomplete<'a>(&'a self, _directory: &'a str) -> ArchiveFuture<'a, ()> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Whether the store announces a version for this object, and so keeps the objects that are replaced or deleted.
+    fn is_versioned<'a>(&'a self, _name: &'a str) -> ArchiveFuture<'a, bool> {
+        Box::pin(async { Ok(false) })
     }
 
     /// Reads the first bytes of an object, at most `bytes_max`. `None` if there is no such object.

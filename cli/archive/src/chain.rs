@@ -388,7 +388,7 @@ mod tests {
             (own.format, own.after),
             (ArchiveObjectFormat::Plain, log[6].position)
         );
-        // An archiver of an earlier version may be faster, and write past the first operation with attributes.
+        // In an archive of version 0.1.0, the object with that name may reach past the first operation with attributes.
         let released = |count: usize| head(&chain(start, &plain[..count]).segment(LEVEL).unwrap().unwrap());
         for found in [own, released(10), released(20)] {
             let mut chain = chain(start, &log[..14]);

@@ -58,25 +58,16 @@ impl ConsumerTablePages {
         self.table
             .groups()
             .last()
-            .map(|(name, _)| name.to_string())
-            .unwrap_or_default()
+            .map_or_default(|(name, _)| name.to_string())
     }
 
     pub(crate) fn add(&mut self, page: &ExportConsumersResponse) -> Result<(), LogDecodeError> {
-        if !self.next_key.is_empty() && self.revision != Some(page.revision) {
-            // The rest of the last consumer will not come.
+        // A node that lacks the revision of the earlier pages begins again.
+        if self.revision != Some(page.revision) {
             self.table = ReplicatedKvTable::default();
         }
         for encoded in &page.consumers {
             let changes = ReplicatedKvTableDelta::decode(&mut encoded.clone())?;
-            // A node that lacks the revision of the earlier pages begins again.
-            let goes_back = changes
-                .0
-                .iter()
-                .any(|change| change.clears && *change.name <= *self.last_name());
-            if goes_back {
-                self.table = ReplicatedKvTable::default();
-            }
             self.table.apply(&changes);
         }
         self.revision = Some(page.revision);
@@ -257,7 +248,7 @@ pub(crate) fn outdated(
     let mut days = BTreeSet::new();
     let daily: BTreeSet<_> = earlier
         .iter()
-        .filter(|name| contents.retains_all && days.insert(day_of(*name)))
+        .filter(|name| contents.keeps_history && days.insert(day_of(*name)))
         .collect();
     let is_outdated = |name: &&String| match names::parse(contents.cluster, name) {
         Some(ParsedObjectName::Table(table, _) | ParsedObjectName::TimeRecord(table, _)) => {

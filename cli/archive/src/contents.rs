@@ -92,8 +92,8 @@ pub struct ArchiveContents {
     pub levels: Vec<level::FeatureLevelRecord>,
     /// The rules of erasures.
     pub rules: ArchivedErasureRuleListing,
-    /// The cluster has run with `--retain-all`.
-    pub retains_all: bool,
+    /// The cluster has run without a cap.
+    pub keeps_history: bool,
     /// Length of all objects.
     pub bytes: u64,
 }
@@ -121,7 +121,7 @@ impl ArchiveContents {
                 Some(ParsedObjectName::Level(record)) => contents.levels.push(record),
                 Some(ParsedObjectName::Rule(name)) => contents.rules.add(name),
                 Some(ParsedObjectName::Applied(index)) => _ = contents.rules.applied.insert(index),
-                Some(ParsedObjectName::RetainAll) => contents.retains_all = true,
+                Some(ParsedObjectName::RetainAll) => contents.keeps_history = true,
                 Some(ParsedObjectName::Table(name, 0)) => contents.tables.push(name),
                 Some(ParsedObjectName::TimeRecord(table, sighting)) => {
                     _ = contents.time_records.insert(table, sighting);

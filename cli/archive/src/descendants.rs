@@ -248,7 +248,7 @@ async fn has_target(
         return Ok(false);
     };
     let read = unless_temporary(store.read_segment(contents.cluster, listed).await)?;
-    let operations = read.map(|(_, operations)| operations).unwrap_or_default();
+    let operations = read.map_or_default(|(_, operations)| operations);
     Ok(operations
         .iter()
         .any(|operation| operation.position == restore.target))

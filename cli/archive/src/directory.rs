@@ -28,6 +28,7 @@ const FILE_MODE: u32 = 0o666;
 pub(crate) struct FilesystemObjectStore {
     path: Arc<Path>,
     url: String,
+    canonical_url: String,
 }
 
 impl FilesystemObjectStore {
@@ -41,8 +42,10 @@ impl FilesystemObjectStore {
         if !path.is_dir() {
             return Err(failed("there is no such directory; check the URL".to_owned()));
         }
+        let canonical = fs::canonicalize(path).map_err(|error| failed(format!("{error}; check the path")))?;
         Ok(Self {
             path: path.into(),
+            canonical_url: format!("file://{}", canonical.display()),
             url: format!("file://{}", path.display()),
         })
     }
@@ -59,7 +62,7 @@ impl FilesystemObjectStore {
             let done = tokio::task::spawn_blocking(move || call(&path)).await;
             let done = done.unwrap_or_else(|panicked| Err(io::Error::other(panicked)));
             done.map_err(|error| {
-                let object = object.map(|name| format!(" (object {name})")).unwrap_or_default();
+                let object = object.map_or_default(|name| format!(" (object {name})"));
                 ArchiveError::temporary(format!(
                     "cannot {action} {}{object}: {error}; check the disk and the permissions",
                     self.url
@@ -72,6 +75,10 @@ impl FilesystemObjectStore {
 impl ObjectStoreBackend for FilesystemObjectStore {
     fn url(&self) -> &str {
         &self.url
+    }
+
+    fn canonical_url(&self) -> &str {
+        &self.canonical_url
     }
 
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, CreateObjectOutcome> {

@@ -1,7 +1,7 @@
 //! The feature level of an archived cluster, which a restored cluster keeps.
 //!
 //! Operations with attributes show level 3, and tables of consumers level 4. A higher level may leave no trace until the next snapshot, so
-//! the archiver records it as the name of an object, which version 0.3.0 ignores.
+//! the archiver records it as the name of an object.
 
 use raftlog_raft::feature::FeatureLevel;
 
@@ -14,7 +14,7 @@ pub(crate) const IMPLIED_MAX: FeatureLevel = FeatureLevel::CONSUMERS;
 /// The feature level that a cluster had when a certain operation was its last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReachedFeatureLevel {
-    /// The index of the cluster's last operation.
+    /// The last operation before the raise. Below [`FeatureLevel::DATED_RAISE`], it is the last one when the archiver saw the level.
     pub index: u64,
     /// The feature level at that index.
     pub level: FeatureLevel,
@@ -23,7 +23,7 @@ pub struct ReachedFeatureLevel {
 /// The first time that the archiver saw a level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeatureLevelRecord {
-    /// The level, and the operation at which it was seen.
+    /// The level, and the operation after which it is known to hold.
     pub reached: ReachedFeatureLevel,
     /// In milliseconds since 1970.
     pub time: i64,

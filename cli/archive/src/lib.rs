@@ -14,7 +14,7 @@
 //! | `CLUSTER/erasures/INDEX-applied` | shows that no object has the data of that erasure any more |
 //! | `CLUSTER/executor/EXECUTED-PARKED-KIND` | by its name, the progress of the executor `http` or `exec`: see [`delivery`] |
 //! | `CLUSTER/feature-level/LAST-LEVEL-TIME` | by its name, the feature [`level`] when operation `LAST` was committed |
-//! | `CLUSTER/retain-all` | shows that the cluster has run with `--retain-all` |
+//! | `CLUSTER/retain-all` | shows that the cluster has run without a cap |
 //! | `CLUSTER/snapshots/LAST-CRC/OFFSET` | data of a snapshot after operation `LAST`, in parts of 8 MiB |
 //! | `CLUSTER/snapshots/LAST-CRC/manifest` | describes the snapshot; written last |
 //!

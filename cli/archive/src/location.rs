@@ -4,6 +4,9 @@ use std::{fmt, path::PathBuf};
 
 use crate::error::ArchiveError;
 
+/// Separates the URL from the host in the [name](crate::ArchiveStore::name) of an archive.
+pub(crate) const BEFORE_HOST: &str = " at ";
+
 /// The location of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ArchiveLocation {
@@ -59,6 +62,15 @@ impl fmt::Display for BucketLocation {
 }
 
 impl ArchiveLocation {
+    /// Whether the archive with this [name](crate::ArchiveStore::name) is here, on whichever server.
+    pub fn has_name(&self, name: &str) -> bool {
+        let url = match self {
+            Self::Directory(_) => name,
+            Self::Bucket(_) => name.split_once(BEFORE_HOST).map_or(name, |(url, _)| url),
+        };
+        Self::parse(url).is_ok_and(|named| named == *self)
+    }
+
     /// Parses a URL.
     pub fn parse(url: &str) -> Result<Self, ArchiveError> {
         if let Some(path) = url.strip_prefix("file://")
@@ -134,6 +146,20 @@ fn parse_bucket(provider: CloudProvider, rest: &str) -> Result<ArchiveLocation, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn location_has_the_names_with_its_url() {
+        for (url, name, expected) in [
+            ("file:///a/b/", "file:///a/b", true),
+            ("file:///a/b", "file:///a/b at c", false),
+            ("s3://backups/a/", "s3://backups/a at minio:9000", true),
+            ("s3://backups", "s3://backups/a", false),
+            ("s3://backups", "", false),
+        ] {
+            let location = ArchiveLocation::parse(url).unwrap();
+            assert_eq!(location.has_name(name), expected, "{url} {name}");
+        }
+    }
 
     #[test]
     fn url_is_a_bucket_or_a_directory() {

@@ -11,7 +11,7 @@ use crate::{
 /// The object that shows whether the store refuses to overwrite.
 pub const CREATE_ONLY_CHECK: &str = "create-only";
 const LOG: &str = "log";
-/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables, their time records, erasures, progress and
+/// The prefix of the log in the format with attributes. Only tables, their time records, erasures, progress and
 /// levels sort before it.
 const ATTRIBUTES_PREFIX: &str = "level3";
 const CONSUMERS: &str = "consumers";
@@ -109,7 +109,7 @@ impl ConsumerTableObjectName {
 }
 
 /// The two moments between which a cluster got a table. Consumers change without operations, so the index of a table does not tell that. A
-/// time record is only a name, which version 0.3.0 neither writes nor reads.
+/// time record is only a name, and archives of version 0.3.0 have none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerTableChangeWindow {
     /// When the archiver received the table, in milliseconds since 1970.
@@ -196,7 +196,7 @@ pub fn attributes_prefix(cluster: u64) -> String {
     format!("{cluster:016x}/{ATTRIBUTES_PREFIX}")
 }
 
-/// The object that records that the cluster has run with `--retain-all`.
+/// The object that records that the cluster has run without a cap.
 pub fn retain_all(cluster: u64) -> String {
     format!("{cluster:016x}/{RETAIN_ALL}")
 }

@@ -6,7 +6,7 @@
 //!
 //! If a consumer needs an operation up to the base, an earlier snapshot becomes the base.
 //!
-//! Of a cluster that retains all operations, no operations are deleted. The first snapshot after each gap stays, as the history begins again there.
+//! Of a cluster that keeps its history, no operations are deleted. The first snapshot after each gap stays, as the history begins again there.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ pub async fn apply(store: &ArchiveStore, cluster: u64, time: i64) -> Result<u64,
     let mut records = consumers::outdated(&names, &contents, newest.0.index, time);
     records.extend(outdated_progress(&names, &contents));
     let needed = consumers::first_needed(store, &contents, newest.0.index, time).await?;
-    let base = if needed <= newest.0.index && !contents.retains_all {
+    let base = if needed <= newest.0.index && !contents.keeps_history {
         base(store, &contents, time, needed).await?
     } else {
         Some(newest)
@@ -119,7 +119,7 @@ fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: Snapshot
         .rfind(|listed| listed.first <= first)
         .map_or(0, |listed| listed.first);
     let is_unneeded = |name: ArchiveLogObjectName| match name.format {
-        _ if contents.retains_all => false,
+        _ if contents.keeps_history => false,
         ArchiveObjectFormat::Plain => name.first <= base.index && !needed.contains(&name),
         ArchiveObjectFormat::Attributes => name.first < first_other,
     };
@@ -154,9 +154,9 @@ fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: Snapshot
     deletable.into_iter().map(|(_, _, name)| name).collect()
 }
 
-/// For a cluster that retains all operations, the first snapshot after each run of missing operations.
+/// For a cluster that keeps its history, the first snapshot after each run of missing operations.
 pub(crate) fn snapshots_after_gaps(contents: &ArchiveContents) -> BTreeSet<SnapshotObjectName> {
-    if !contents.retains_all {
+    if !contents.keeps_history {
         return BTreeSet::new();
     }
     let mut is_after_gap = true;

@@ -21,8 +21,8 @@ pub trait ArchiveSource: Sync {
     /// Begins a session: finds the cluster.
     fn cluster(&self) -> impl Future<Output = Result<ArchiveSourceClusterInfo, ArchiveError>> + Send;
 
-    /// Whether a replicator of this cluster says that it runs with `--retain-all`. `None` if none responds.
-    fn retains_all(&self, cluster: u64) -> impl Future<Output = Option<bool>> + Send;
+    /// Whether a replicator of this cluster says that it keeps its history. `None` if none responds.
+    fn keeps_history(&self, cluster: u64) -> impl Future<Output = Option<bool>> + Send;
 
     /// Asks each replicator which operations it has dropped, after [`ArchiveSourceReadEvent::NoLongerHeld`] instead of the operation `next`.
     fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = CompactedLogPrefix> + Send;
@@ -41,8 +41,9 @@ pub trait ArchiveSource: Sync {
     /// The progress of this cluster's executor, if that is `http` or `exec` and a node reports it.
     fn progress(&self, cluster: u64) -> impl Future<Output = Option<ExecutorProgressRecord>> + Send;
 
-    /// The committed feature level of this cluster, if a node reports it.
-    fn level(&self, cluster: u64) -> impl Future<Output = Option<ReachedFeatureLevel>> + Send;
+    /// The committed feature level of this cluster, if a node reports it that knows the operation `committed` to be committed.
+    fn level(&self, cluster: u64, committed: u64)
+    -> impl Future<Output = Option<ReachedFeatureLevel>> + Send;
 
     /// Has a node take a snapshot.
     fn snapshot(
@@ -92,7 +93,7 @@ pub enum ArchiveSourceReadEvent {
 /// The operations that all replicators have dropped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CompactedLogPrefix {
-    /// The last of them. Replicators of earlier versions do not name it.
+    /// The last of them, if a replicator names it.
     pub last: Option<ArchivePosition>,
     /// Why a replicator may still hold the next operation.
     pub may_be_held: Option<String>,

@@ -8,6 +8,7 @@ use crate::{
     backend::{CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
     contents::{ArchiveContents, ArchivedErasureRuleListing, ListedArchiveLogObject, merge},
     error::{ArchiveError, unless_temporary},
+    location::BEFORE_HOST,
     names::{self, ArchiveLogObjectName, ParsedObjectName},
     object::{
         ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, HEAD_BYTES_MAX,
@@ -35,6 +36,17 @@ impl ArchiveStore {
     /// The URL of the archive.
     pub fn url(&self) -> &str {
         self.backend.url()
+    }
+
+    /// The name by which a cluster remembers the archive: its URL, and the host of its endpoint if it has one. Neither can have credentials,
+    /// and the rest of an endpoint is left out.
+    pub fn name(&self) -> String {
+        let url = self.backend.canonical_url();
+        let endpoint = self.backend.server().and_then(|server| server.split_once("://"));
+        match endpoint.and_then(|(_, rest)| rest.split('/').next()) {
+            Some(host) => format!("{url}{BEFORE_HOST}{}", host.to_ascii_lowercase()),
+            None => url.to_owned(),
+        }
     }
 
     /// Whether it is in an object store, and not in a directory.
@@ -65,6 +77,11 @@ impl ArchiveStore {
     /// See [`ObjectStoreBackend::remove_incomplete`].
     pub(crate) async fn remove_incomplete(&self, cluster: u64) -> Result<(), ArchiveError> {
         self.backend.remove_incomplete(&names::cluster(cluster)).await
+    }
+
+    /// See [`ObjectStoreBackend::is_versioned`].
+    pub(crate) async fn is_versioned(&self, name: &str) -> Result<bool, ArchiveError> {
+        self.backend.is_versioned(name).await
     }
 
     /// Lists only the rules of a cluster.

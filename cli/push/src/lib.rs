@@ -7,11 +7,12 @@ mod gate;
 mod leases;
 mod metrics;
 mod monitor;
+mod restoration;
 
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftlog_client::consumer::{Consumer, DeclareConsumerRequest, Worker};
 use raftlog_client::{Client, Error};
@@ -23,6 +24,7 @@ use circuit_breaker::{CircuitBreaker, QueueBackoffRange};
 use gate::CircuitBreakerGate;
 use leases::PushLeaseHandler;
 pub use monitor::PushWorkerMonitor;
+use restoration::DeclaredSettingsGuard;
 
 /// The wait between two requests for the status of the consumer, and between two declarations that get no response.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +34,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub struct PushWorkerConfig {
     /// The consumer.
     pub declaration: DeclareConsumerRequest,
+    /// Whether the declaration is repeated after another client has changed one of its settings.
+    pub restores_settings: bool,
     /// Maximum number of concurrent attempts.
     pub parallel: usize,
     /// The most operations in a request; `None` without batches.
@@ -57,6 +61,10 @@ pub async fn run(
         _ = &mut stop => return Ok(()),
     };
     let probing = CircuitBreaker::new(settings.parallel, backoff_of(&consumer));
+    let guard = settings.restores_settings.then(|| {
+        let given = settings.declaration.settings.clone().unwrap_or_default();
+        DeclaredSettingsGuard::new(given, consumer.settings.clone().unwrap_or_default())
+    });
     monitor.declared(consumer, &endpoint);
     let gate = CircuitBreakerGate::new(probing, Arc::clone(monitor));
     let mut worker = Worker::with_declaration(settings.declaration.clone())
@@ -79,7 +87,7 @@ pub async fn run(
     tokio::select! {
         ended = client.consume_leases(worker, stop, move |lease| Arc::clone(&shared).deliver(lease)) => ended,
         never = leases.gate.run_timer() => match never {},
-        never = observe(client, settings, monitor, &leases.gate) => match never {},
+        never = observe(client, settings, monitor, &leases.gate, guard) => match never {},
     }
 }
 
@@ -119,12 +127,12 @@ async fn observe(
     settings: &PushWorkerConfig,
     monitor: &PushWorkerMonitor,
     gate: &CircuitBreakerGate,
+    mut guard: Option<DeclaredSettingsGuard>,
 ) -> Infallible {
     loop {
         sleep(INTERVAL).await;
         match client.get_consumer(&settings.declaration.name).await {
             Ok(consumer) => {
-                // A leader of version 0.3.0 has no causes, and counts no failing queues.
                 let looks_fine = consumer
                     .causes
                     .as_ref()
@@ -135,9 +143,23 @@ async fn observe(
                         probing.report_again(now);
                     }
                 });
+                let present = consumer.settings.clone().unwrap_or_default();
                 monitor.observed(consumer);
+                if let Some(guard) = &mut guard {
+                    if guard.observe(&present, Instant::now()) && restore(client, settings).await.is_err() {
+                        guard.failed(Instant::now());
+                    }
+                    monitor.set_changed_settings(guard.report());
+                }
             }
             Err(error) => monitor.failed(&error),
         }
     }
+}
+
+/// Repeats the declaration. Without its start, it cannot undo a deletion of the consumer.
+async fn restore(client: &Client, settings: &PushWorkerConfig) -> Result<(), Error> {
+    let mut declaration = settings.declaration.clone();
+    declaration.settings.get_or_insert_default().start = None;
+    client.declare_consumer(declaration).await.map(drop)
 }

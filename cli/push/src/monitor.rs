@@ -9,7 +9,8 @@ use raftlog_client::Error;
 use raftlog_client::consumer::Consumer;
 use raftlog_delivery::{DeliveryFailure, rfc3339};
 use raftlog_health::{
-    DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState, ObservedConsumer,
+    DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverSettingsChange, DeliverStatus,
+    EndpointState, ObservedConsumer,
 };
 use raftlog_proto::reason;
 use raftlog_telemetry::http::{HealthProbe, ProbeResult};
@@ -84,6 +85,7 @@ impl PushWorkerMonitor {
         if status.problem.as_ref().is_none_or(|known| known.reason != reason) {
             warn!("{message}; trying again");
         }
+        let message = without_subjects(message);
         status.problem = Some(DeliverProblem { reason, message });
         status.figures = None;
     }
@@ -119,8 +121,7 @@ impl PushWorkerMonitor {
             position: own.position,
             pending: own.pending,
             pending_unparked: own.pending_unparked,
-            // A leader that lacks this figure has neither postponements nor limits.
-            pending_runnable: own.pending_runnable.or(own.pending_unparked),
+            pending_runnable: own.pending_runnable,
             limited_by: own.limited_by().setting().map(str::to_owned),
             oldest_pending_time: Some(own.oldest_pending_time_micros)
                 .filter(|time| *time > 0)
@@ -136,6 +137,23 @@ impl PushWorkerMonitor {
             paused: own.paused,
         });
         status.problem.take().is_some()
+    }
+
+    pub(crate) fn set_changed_settings(&self, change: Option<DeliverSettingsChange>) {
+        let status = &mut self.state().status;
+        if let Some(new) = change.as_ref().filter(|_| change != status.changed_settings) {
+            let names = new.names.join(", ");
+            let outcome = if new.restored {
+                "the flags of this worker apply again"
+            } else {
+                "this worker cannot undo that yet"
+            };
+            let name = &status.consumer;
+            warn!(
+                "another client has changed {names} of the consumer, and {outcome}: see `raftctl consumer show {name}`"
+            );
+        }
+        status.changed_settings = change;
     }
 
     pub(crate) fn set_endpoint_state(&self, endpoint: EndpointState) {
@@ -206,6 +224,16 @@ impl HealthProbe for PushWorkerMonitor {
     }
 }
 
+/// The status needs no permission, and a rule that a rejection proposes has prefixes that may be whole subjects.
+fn without_subjects(message: String) -> String {
+    match message.split_once("the access rule {") {
+        Some((problem, rule)) if rule.contains("prefixes") => {
+            format!("{problem}the access rule in the log of this worker would allow it")
+        }
+        _ => message,
+    }
+}
+
 /// The reason that the status gives for an error. `UnreachablePeer` stands for every transient failure.
 pub(crate) fn reason_of(error: &Error) -> DeliverProblemKind {
     match error {
@@ -232,6 +260,24 @@ mod tests {
 
     fn monitor() -> PushWorkerMonitor {
         PushWorkerMonitor::new("a", &LogLineQueue::to(std::io::sink()).unwrap())
+    }
+
+    #[test]
+    fn the_status_has_no_subject_of_a_proposed_rule() {
+        let monitor = monitor();
+        for (rule, is_shown) in [
+            ("may: [consume]", true),
+            ("may: [consume], prefixes: [ann]", false),
+        ] {
+            let message =
+                format!("it may not; the access rule {{who: {{commonName: a}}, {rule}}} would allow it");
+            monitor.report_problem(DeliverProblemKind::Forbidden, message);
+            let shown = format!("{} {}", monitor.status(), monitor.ready().why);
+            assert!(
+                shown.contains("it may not") && shown.contains(rule) == is_shown && !shown.contains("ann"),
+                "{shown}"
+            );
+        }
     }
 
     #[test]

@@ -83,7 +83,8 @@ export function plot(chart, runs, { end, span, format }) {
   chart.querySelector('.area').setAttribute('d', placed.map(area).join(''));
 }
 
-export function showCharts() {
+// The latest sample says nothing about the present unless `isCurrent`.
+export function showCharts(isCurrent) {
   const samples = all();
   if (!samples.length) return;
   const list = find('charts');
@@ -93,7 +94,7 @@ export function showCharts() {
   write(find('charts-title'), `Last ${number(Math.round(span / 1000))} seconds`);
   CHARTS.forEach(({ values, format, now }, position) => {
     const chart = list.children[position];
-    write(chart.querySelector('strong'), now(samples));
+    write(chart.querySelector('strong'), isCurrent ? now(samples) : 'not known');
     plot(chart, [values(samples)], { end, span, format });
   });
 }

@@ -2,23 +2,21 @@
 
 import { find, make, write } from './dom.js';
 import { addressOfConsumer } from './requests.js';
+import { plain, userText } from './text.js';
 import { count, number } from './words.js';
 
 // Subject and error are text of users. Each has a block of its own, so that its direction affects nothing else.
 function parkedQueue(queue) {
   const item = make('li');
   const attempts = queue.attempts === 0 ? '' : `, after ${count(queue.attempts, 'attempt')}`;
-  const error = make('bdi', 'error', queue.error);
-  error.title = queue.error;
-  item.append(make('bdi', 'subject', queue.subject), make('span', 'quiet', `parked at operation ${number(queue.index)}${attempts}`), error);
+  const error = Object.assign(userText(queue.error, 'error'), { title: plain(queue.error) });
+  item.append(userText(queue.subject, 'subject'), make('span', 'quiet', `parked at operation ${number(queue.index)}${attempts}`), error);
   return item;
 }
 
 function cause(line) {
   const item = make('li');
-  const text = make('bdi', 'cause', line);
-  text.title = line;
-  item.append(text);
+  item.append(Object.assign(userText(line, 'cause'), { title: plain(line) }));
   return item;
 }
 
@@ -41,7 +39,7 @@ export function showConsumers({ consumers, consumers_unchecked: unchecked }) {
   // The section keeps its place while the consumers cannot be checked, as during an election.
   if (unchecked === null) find('consumers-section').classList.toggle('in-use', consumers.length > 0);
   find('unchecked').hidden = unchecked === null;
-  write(find('unchecked'), unchecked === null ? '' : `${unchecked}.`);
+  write(find('unchecked'), unchecked === null ? '' : `${plain(unchecked)}.`);
   const list = find('consumers');
   while (list.children.length > consumers.length) list.lastElementChild.remove();
   while (list.children.length < consumers.length) {
@@ -54,7 +52,7 @@ export function showConsumers({ consumers, consumers_unchecked: unchecked }) {
     write(name, consumer.name);
     name.href = addressOfConsumer(consumer.name);
     name.className = consumer.has_problem ? 'bad' : '';
-    write(summary, consumer.summary.replaceAll('; ', ' · '));
+    write(summary, plain(consumer.summary).replaceAll('; ', ' · '));
     showDetails(details, consumer);
   });
 }

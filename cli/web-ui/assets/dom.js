@@ -27,10 +27,18 @@ export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-// Makes these elements the children of a list. Those that stay must keep their order: they are not moved, so they keep the focus.
+// Makes these elements the children of a list. One that stays keeps the focus, also if it is moved.
 export function arrange(list, items) {
-  for (const child of [...list.children]) if (!items.includes(child)) child.remove();
+  const focused = document.activeElement;
+  const staying = new Set(items);
+  for (const child of [...list.children]) if (!staying.has(child)) child.remove();
   items.forEach((item, position) => {
     if (list.children[position] !== item) list.insertBefore(item, list.children[position] ?? null);
   });
+  if (focused !== document.activeElement && list.contains(focused)) focused.focus({ preventScroll: true });
+}
+
+// Replaces only the children that differ from these, so that the others keep the focus and a selection.
+export function renew(parent, fresh) {
+  arrange(parent, fresh.map((child, position) => (child.isEqualNode(parent.children[position] ?? null) ? parent.children[position] : child)));
 }

@@ -1,7 +1,7 @@
 // Lists elections and failures since the page was opened.
 
 import { find, make } from './dom.js';
-import { duration, isDown, nameOf } from './words.js';
+import { duration, isAnyAnswering, isDown, nameOf } from './words.js';
 
 const EVENTS_MAX = 50;
 
@@ -17,7 +17,7 @@ function elections(before, now) {
   if (now.at < before.at) leaderlessSince = null;
   if (before.leader !== null && now.leader === null) {
     leaderlessSince = now.at;
-    events.push(`No leader in term ${now.term}`);
+    events.push(isAnyAnswering(now) ? `No leader in term ${now.term}` : 'No leader answers');
   } else if (now.leader !== null && (before.leader !== now.leader || before.term !== now.term)) {
     const gap = leaderlessSince === null ? '' : `, after ${duration(now.at - leaderlessSince)} without a leader`;
     leaderlessSince = null;

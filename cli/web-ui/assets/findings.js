@@ -1,13 +1,7 @@
 // Shows the problems of the cluster, or of a consumer.
 
 import { find, make } from './dom.js';
-
-// A paragraph in which the text between backticks is code.
-function withCommands(text) {
-  const paragraph = make('p');
-  paragraph.append(...text.split('`').map((part, position) => (position % 2 ? make('code', '', part) : part)));
-  return paragraph;
-}
+import { withCommands, writeUserText } from './text.js';
 
 export function showFindings(findings) {
   find('problems').hidden = findings.length === 0;
@@ -16,11 +10,8 @@ export function showFindings(findings) {
   find('findings').dataset.shown = texts;
   find('findings').replaceChildren(...findings.map((finding) => {
     const item = make('li');
-    item.append(
-      make('p', 'cause', `${finding.cause}.`),
-      make('p', 'consequence', `${finding.consequence}.`),
-      withCommands(`Next: ${finding.next}.`),
-    );
+    item.append(writeUserText(make('p', 'cause'), `${finding.cause}.`), writeUserText(make('p', 'consequence'), `${finding.consequence}.`));
+    item.appendChild(make('p')).append(...withCommands(`Next: ${finding.next}.`));
     return item;
   }));
 }

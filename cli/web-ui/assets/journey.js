@@ -3,7 +3,7 @@
 // more than one journey.
 
 import { change, draw, find, write } from './dom.js';
-import { number } from './words.js';
+import { isAnyAnswering, number } from './words.js';
 import { ELECTION, OPERATION, leaderOf } from './steps.js';
 
 const STEP_MS = { normal: 240, slow: 2_500 };
@@ -76,7 +76,9 @@ function nextJourney(leader) {
 
 function begin() {
   const leader = leaderOf(state);
-  if (!leader) {
+  if (!isAnyAnswering(state)) {
+    write(find('step'), 'No member answers this page.');
+  } else if (!leader) {
     write(find('step'), state.leader === null
       ? 'No leader: a follower that hears from none asks the others for their votes.'
       : `Node ${state.leader} leads out of sight, so its messages are not shown.`);
@@ -91,11 +93,13 @@ function begin() {
 
 export function follow(cluster) {
   // The members answer at slightly different times. Operations committed in the earlier state have had time to reach all of them.
-  due = committedOf(state ?? cluster);
+  const isResumed = state === null || !isAnyAnswering(state);
+  due = committedOf(isResumed ? cluster : state);
   state = cluster;
-  // Operations from before the page was opened are not shown.
-  if (last === null || due < last) last = due;
-  term ??= cluster.term;
+  // Operations from before the page was opened, or from while it saw no member, are not shown.
+  if (isResumed || due < last) last = due;
+  if (isResumed && isAnyAnswering(cluster)) write(find('step'), '');
+  term ||= cluster.term;
   if (!journey) begin();
 }
 

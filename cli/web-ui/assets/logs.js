@@ -2,6 +2,7 @@
 
 import { draw, find, make, write } from './dom.js';
 import { rateSince } from './history.js';
+import { plain } from './text.js';
 import { bytes, count, isDown, nameOf, number } from './words.js';
 
 const CELLS = 24;
@@ -69,8 +70,8 @@ export function showLogs(cluster) {
     name.className = isBad ? 'bad' : '';
     numbers.className = isBad ? 'numbers bad' : 'numbers';
     write(name, nameOf(member) + (member.node !== null && member.node === cluster.leader ? ' (leader)' : ''));
-    write(numbers, describe(member, committed));
-    item.title = member.error ?? `${member.address}, version ${member.version}: ${member.reason}`;
+    write(numbers, plain(describe(member, committed)));
+    item.title = plain(member.error ?? `${member.address}, version ${member.version}: ${member.reason}`);
     fill(bar, member, first, unit);
   });
   const range = last === 0 ? '' : ` Shown: ${number(first + 1)} to ${number(last)}.`;

@@ -2,7 +2,8 @@
 
 import { find, make, write } from './dom.js';
 import { query } from './requests.js';
-import { bytes, nodes, number } from './words.js';
+import { plain, writeUserText } from './text.js';
+import { bytes, isAnyAnswering, nodes, number } from './words.js';
 
 const REFRESH_MS = 1_000;
 
@@ -15,7 +16,7 @@ export function showOperations(cluster) {
   latest = cluster;
   if (find('filter').value === '') {
     const { operations, unreadable, members } = cluster;
-    const isEmpty = members.length > 0 && members.every((member) => member.committed === 0);
+    const isEmpty = isAnyAnswering(cluster) && members.every((member) => member.committed === 0);
     showList(operations, unreadable, isEmpty ? 'no-operations' : null);
   } else if (performance.now() - searchedAt >= REFRESH_MS) {
     search();
@@ -53,7 +54,7 @@ function moment(text) {
 function showList(operations, unreadable, ifEmpty) {
   for (const id of ['no-operations', 'no-matches']) find(id).hidden = id !== ifEmpty || operations.length > 0 || unreadable !== null;
   find('unreadable').hidden = unreadable === null;
-  write(find('unreadable'), unreadable === null ? '' : `Operations cannot be read: ${unreadable}`);
+  write(find('unreadable'), unreadable === null ? '' : `Operations cannot be read: ${plain(unreadable)}`);
   const list = find('operations');
   while (list.children.length > operations.length) list.lastElementChild.remove();
   while (list.children.length < operations.length) {
@@ -70,11 +71,11 @@ function showList(operations, unreadable, ifEmpty) {
     const [index, text, state, size, subject, time] = button.children;
     button.value = operation.index;
     write(index, number(operation.index));
-    write(text, removal(operation) ?? operation.text);
+    writeUserText(text, removal(operation) ?? operation.text);
     write(state, operation.state.replace('-', ' '));
     state.className = ['skipped', 'parked', 'dropped'].includes(operation.state) ? 'bad' : 'quiet';
     write(size, operation.expired ? '' : bytes(operation.bytes));
-    write(subject, operation.subject);
+    writeUserText(subject, operation.subject);
     write(time, operation.time === null ? '' : moment(operation.time));
     time.dateTime = operation.time ?? '';
   });
@@ -87,24 +88,29 @@ function removal({ erased, expired }) {
 }
 
 function fact(name, value) {
-  return [make('dt', '', name), make('dd', '', value)];
+  return [writeUserText(make('dt'), name), writeUserText(make('dd'), value)];
 }
 
 function show(details) {
-  write(find('explanation'), details.explanation);
+  write(find('explanation'), plain(details.explanation));
   const facts = [];
   for (const [name, value] of [['Subject', details.subject], ['Time', details.time], ['Submitter', details.submitter]]) {
     if (value) facts.push(...fact(name, value));
   }
   for (const [name, value] of Object.entries(details.headers ?? {})) facts.push(...fact(`Header ${name}`, value));
   if (details.term !== null) facts.push(...fact('Term', number(details.term)), ...fact('Size', bytes(details.bytes)));
-  facts.push(...fact('On the disks of', nodes(details.persisted_on)));
-  for (const [name, numbers] of [['Executed by', details.executed_on], ['Skipped by', details.skipped_on], ['Parked by', details.parked_on], ['Unknown to', details.unknown_on]]) {
+  for (const [name, numbers] of [
+    ['On the disks of', details.persisted_on],
+    ['Executed by', details.executed_on],
+    ['Skipped by', details.skipped_on],
+    ['Parked by', details.parked_on],
+    ['Unknown to', details.unknown_on],
+  ]) {
     if (numbers.length) facts.push(...fact(name, nodes(numbers)));
   }
   find('facts').replaceChildren(...facts);
   find('content').hidden = details.content === null && !details.expired;
-  write(find('content'), removal(details) ?? details.content ?? '');
+  writeUserText(find('content'), removal(details) ?? details.content ?? '');
   find('among-events').hidden = details.content === null;
   find('among-events').href = `/events${query({ subject: details.subject, to: details.index })}`;
 }
@@ -120,7 +126,7 @@ async function refresh(index) {
     if (details.state === 'executed') return;
   } catch (error) {
     if (selected !== index) return;
-    write(find('explanation'), `There are no details: ${error.message}`);
+    write(find('explanation'), `There are no details: ${plain(error.message)}`);
   }
   setTimeout(() => { if (selected === index) refresh(index); }, REFRESH_MS);
 }

@@ -10,21 +10,26 @@ import { remember } from './history.js';
 import * as journey from './journey.js';
 import { showLogs } from './logs.js';
 import { showOperations } from './operations.js';
-import { count } from './words.js';
+import { poll } from './requests.js';
+import { plain } from './text.js';
+import { clock, count, isAnyAnswering } from './words.js';
 
 const INTERVAL_MS = 500;
 
 const numbers = new Map();
 let id = null;
 let isPaused = false;
+// The state that is shown, and the time of its arrival; null before the first.
+let shown = null;
 
 function showSummary(cluster) {
   const leader = cluster.leader === null ? 'No leader' : `Node ${cluster.leader} leads`;
-  const title = `${leader} · term ${cluster.term}`;
+  // Only members know the term.
+  const title = isAnyAnswering(cluster) ? `${leader} · term ${cluster.term}` : 'No leader answers';
   const problems = cluster.findings.length;
   // The ID stays while no member answers.
   id = cluster.id ?? id;
-  const name = cluster.name ?? (id === null ? 'Raft cluster' : `Cluster ${id}`);
+  const name = plain(cluster.name ?? (id === null ? 'Raft cluster' : `Cluster ${id}`));
   write(find('name'), name);
   write(find('id'), cluster.name === null ? '' : id ?? '');
   write(find('leader'), title);
@@ -48,7 +53,7 @@ function show(cluster) {
   showSummary(cluster);
   showFindings(cluster.findings);
   showMembers(cluster);
-  showCharts();
+  showCharts(isAnyAnswering(cluster));
   showLogs(cluster);
   showOperations(cluster);
   showConsumers(cluster);
@@ -56,20 +61,35 @@ function show(cluster) {
   journey.follow(cluster);
 }
 
-async function update() {
-  if (!isPaused && !document.hidden) {
-    try {
-      const answer = await fetch('/cluster', { signal: AbortSignal.timeout(10_000) });
-      if (!answer.ok) throw new Error(await answer.text());
-      const cluster = await answer.json();
-      if (!isPaused) show(cluster);
-      find('notice').hidden = true;
-    } catch (error) {
-      write(find('notice'), `This page is not up to date, because its server does not answer: start it again. (${error.message})`);
-      find('notice').hidden = false;
-    }
-  }
-  setTimeout(update, INTERVAL_MS);
+function answered(cluster) {
+  if (isPaused) return;
+  shown = { cluster, time: clock() };
+  find('notice').hidden = true;
+  document.body.classList.remove('outdated');
+  show(cluster);
+}
+
+// Takes back the verdict on a cluster that the page no longer sees.
+function withdrawVerdict(state, className) {
+  write(find('health'), state);
+  find('health').className = className;
+  document.title = `${find('name').textContent} · ${state}`;
+}
+
+function failed(error) {
+  const advice = error.isForbidden ? 'The server of this page refuses it.' : error.advice;
+  write(find('notice'), `${advice} (${plain(error.message)})${shown === null ? '' : ` The rest of this page is from ${shown.time}.`}`);
+  find('notice').hidden = false;
+  write(find('leader'), 'Leader not known');
+  withdrawVerdict(error.state, 'bad');
+  document.body.classList.add('outdated');
+  if (shown === null) return;
+  const members = shown.cluster.members.map((member) => ({ ...member, error: 'not known', hidden: true }));
+  const unknown = { ...shown.cluster, leader: null, members };
+  showMembers(unknown);
+  showCharts(false);
+  showLogs(unknown);
+  journey.follow(unknown);
 }
 
 function toggle(id, change) {
@@ -85,5 +105,8 @@ toggle('pause', (isOn) => {
   isPaused = isOn;
   journey.setPaused(isOn);
   document.body.classList.toggle('paused', isOn);
+  if (isOn) withdrawVerdict(`Paused at ${clock()}`, 'quiet');
 });
-update();
+// The page does not ask while it is hidden, but its title is still in sight.
+document.addEventListener('visibilitychange', () => { if (document.hidden) withdrawVerdict('Not up to date', 'quiet'); });
+poll({ path: () => '/cluster', intervalMs: INTERVAL_MS, isWanted: () => !isPaused, answered, failed });

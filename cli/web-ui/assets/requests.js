@@ -1,6 +1,9 @@
 // Asks the server of the page, once or again and again, and says what to do about a failure.
 
 const TIMEOUT_MS = 20_000;
+// An answer is late after this time plus the duration of the previous one, so that a cluster that is always slow causes no flicker.
+const LATE_MS = 2_000;
+const LATE_MAX_MS = 6_000;
 
 // By the status of the answer. Each refusal is a line in the audit log, so the page seldom repeats a forbidden request.
 const FAILURES = {
@@ -15,6 +18,12 @@ const FAILURES = {
   502: { state: 'Not up to date', advice: 'The cluster does not answer, or answers with an error. The page keeps trying, and the view “Cluster” shows what is wrong.', retryMs: 2_000 },
 };
 const DISCONNECTED = { state: 'Disconnected', advice: 'The server of this page does not answer: start it again. The page keeps trying.', retryMs: 2_000 };
+const LATE = {
+  state: 'Not up to date',
+  advice: 'The cluster or the server of this page is slow or frozen. The page keeps waiting.',
+  message: 'the answer is overdue',
+  isLate: true,
+};
 
 // The parameters with a value. Slashes stay readable.
 export function query(parameters) {
@@ -38,14 +47,23 @@ export async function ask(path, body, signal = new AbortController().signal) {
 }
 
 // Asks for `path()` at once, and then at the interval while `isWanted()` and the page is visible. At most one request is under way.
+// An answer that is late is reported as a failure with `isLate`, and then as usual.
 // Returns a function that ends it: no answer is reported after that.
 export function poll({ path, intervalMs, isWanted, answered, failed }) {
   const stop = new AbortController();
   const sleep = (milliseconds) => new Promise((resolve) => { setTimeout(resolve, milliseconds); });
   (async () => {
+    let lateMs = LATE_MS;
+    let hasFailed = false;
     while (!stop.signal.aborted) {
+      const start = performance.now();
+      // A known failure says more.
+      const late = setTimeout(() => { if (!stop.signal.aborted && !hasFailed) failed(LATE); }, lateMs);
       const [answer, failure] = await ask(path(), 'json', stop.signal).then((json) => [json, null], (error) => [null, error]);
+      clearTimeout(late);
       if (stop.signal.aborted) return;
+      lateMs = Math.min(LATE_MAX_MS, LATE_MS + performance.now() - start);
+      hasFailed = failure !== null;
       if (failure === null) answered(answer);
       else failed(failure);
       if (failure?.retryMs === null) return;

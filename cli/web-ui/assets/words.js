@@ -6,6 +6,8 @@ export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '
 
 export const nameOf = (member) => (member.node === null ? member.address : `Node ${member.node}`);
 
+export const isAnyAnswering = (cluster) => cluster.members.some((member) => member.error === null);
+
 // A member that is only out of sight is not down.
 export const isDown = (member) => member.error !== null && !member.hidden;
 

@@ -23,7 +23,7 @@ macro_rules! style {
     };
 }
 
-pub(crate) const FILES: [StaticAsset; 38] = [
+pub(crate) const FILES: [StaticAsset; 40] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -47,6 +47,7 @@ pub(crate) const FILES: [StaticAsset; 38] = [
     script!("text.js"),
     script!("requests.js"),
     script!("findings.js"),
+    script!("navigation.js"),
     (
         "/events",
         "text/html; charset=utf-8",
@@ -74,4 +75,5 @@ pub(crate) const FILES: [StaticAsset; 38] = [
     script!("consumer/queues.js"),
     script!("consumer/errors.js"),
     script!("consumer/actions.js"),
+    script!("consumer/following.js"),
 ];

@@ -21,4 +21,4 @@ pub use cluster::{
 };
 pub use request::UiRequestError;
 pub use sampler::UiStateSource;
-pub use server::serve;
+pub use server::{paths, serve};

@@ -45,6 +45,25 @@ const BUSY: (StatusCode, &str) = (
     "too many operations are looked up: try again\n",
 );
 
+/// The path of every route, with its parameters in braces. A test compares them with the router.
+pub fn paths() -> impl Iterator<Item = &'static str> {
+    let data = [
+        "/cluster",
+        "/operations/{index}",
+        "/subjects/prefix={prefix}",
+        "/events/subjects",
+        "/events/history",
+        "/events/progress",
+        "/events/schedules",
+        "/events/data/{index}",
+        "/consumer/status",
+        "/consumer/queues",
+        "/consumer/errors",
+        "/consumer/actions",
+    ];
+    data.into_iter().chain(FILES.map(|(path, ..)| path))
+}
+
 /// Serves the page until the future is dropped. There is no login: everyone who can connect to the listener can read the page. Requests
 /// must name a loopback address or one of `names` as their host.
 pub async fn serve(
@@ -57,14 +76,18 @@ pub async fn serve(
 ) {
     let listener = ConnectionLimiter::new(CONNECTIONS_MAX).bound("console", listener);
     let consumers = Arc::new(consumer::ConsumerPageService::new(consumers, actions));
-    let views = events::router(events).merge(consumer::router(Arc::clone(&consumers)));
     tokio::select! {
-        () = http::serve_router(listener, router(source, views, names.into())) => {}
+        () = http::serve_router(listener, router(source, events, Arc::clone(&consumers), names.into())) => {}
         () = consumers.record_lag() => {}
     }
 }
 
-fn router<S: UiStateSource>(source: S, views: Router, names: Arc<[String]>) -> Router {
+fn router<S: UiStateSource>(
+    source: S,
+    events: impl UiEventSource,
+    consumers: Arc<consumer::ConsumerPageService<impl UiConsumerSource>>,
+    names: Arc<[String]>,
+) -> Router {
     let data =
         get(|State(sampler): State<Arc<ClusterStateSampler<S>>>| async move { cluster(&sampler).await });
     let lookup = get(
@@ -83,7 +106,8 @@ fn router<S: UiStateSource>(source: S, views: Router, names: Arc<[String]>) -> R
         .route("/cluster", data)
         .route("/operations/{index}", lookup)
         .with_state(Arc::new(ClusterStateSampler::new(source)))
-        .merge(views);
+        .merge(events::router(events))
+        .merge(consumer::router(consumers));
     for (path, kind, content) in FILES {
         router = router.route(
             path,
@@ -130,7 +154,7 @@ async fn protect(State(names): State<Arc<[String]>>, request: Request, next: Nex
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
+    use std::{collections::BTreeSet, net::SocketAddr};
 
     use serde_json::{Value, json};
     use tokio::{
@@ -214,6 +238,17 @@ mod tests {
         async fn act(&self, _: &str, _: UiConsumerAction) -> Result<u32, UiRequestError> {
             Ok(1)
         }
+    }
+
+    #[test]
+    fn the_list_has_every_path_of_the_router() {
+        let consumers = consumer::ConsumerPageService::new(MockUiSource, UiActionPolicy::ReadOnly);
+        let router = router(MockUiSource, MockUiSource, Arc::new(consumers), Arc::default());
+        // A router names its paths only in this text.
+        let text = format!("{router:?}");
+        let is_route = |part: &&str| part.starts_with('/') && !part.contains("axum_fallback");
+        let routed: BTreeSet<&str> = text.split('"').filter(is_route).collect();
+        assert_eq!(routed, paths().collect());
     }
 
     async fn start(actions: UiActionPolicy) -> SocketAddr {

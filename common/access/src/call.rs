@@ -159,7 +159,7 @@ impl CallAuthContext {
             return Err(AuthenticationError::Impersonation);
         }
         let presented = match channel {
-            // Members of the first released version forward requests without TLS.
+            // While members may use plaintext among themselves, they also forward requests that way.
             ConnectionSecurity::Plaintext
                 if modes.clients.accepts_plaintext()
                     || self.is_forwarded && modes.peers.accepts_plaintext() =>

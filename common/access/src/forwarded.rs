@@ -46,6 +46,7 @@ mod tests {
                 common_name: Some("é\n".to_owned()),
                 dns_names: vec!["a.example".to_owned()],
                 uris: Vec::new(),
+                organizations: vec!["applications".to_owned()],
             },
         ] {
             let mut metadata = MetadataMap::new();

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
@@ -13,7 +14,7 @@ use prometheus_client::registry::Registry;
 use raftlog_process::clock;
 use raftlog_proto::{error, reason};
 use raftlog_tls::secrets::redacted_path;
-use raftlog_tls::{ActiveTlsSettings, FileChangeDetector, TlsError, TlsMode, TlsReloader, text_encoding};
+use raftlog_tls::{ActiveTlsSettings, FileChangeDetector, TlsError, TlsReloader, text_encoding};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -21,14 +22,16 @@ use tonic::{Code, Status};
 
 use crate::audit::AuditLog;
 use crate::call::{CallAuthContext, bearer_token};
-use crate::identity::CallerIdentity;
+use crate::exposure::{FileModes, Protection, Reach};
+use crate::identity::{AuthenticationError, CallerIdentity};
 use crate::limits::PrefixAccessLimits;
 use crate::method::{RequiredAccess, is_read, required_access};
 use crate::reader::ReadAuthorizer;
-use crate::rejections::{expired, forbidden, unauthenticated};
+use crate::rejections::{expired, forbidden, needs_identity, needs_tls, unauthenticated};
 use crate::rules::{
     AccessFile, AccessFileError, AccessRejection, AccessRules, GrantedPermissions, Permission, TokenSettings,
 };
+use crate::server_flags::ServerSecurity;
 use crate::session_owners::SessionOwners;
 use crate::table::LimitedClientAccess;
 use crate::token::{IssuerKeySource, TokenRejection, VerifiedToken};
@@ -40,24 +43,17 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of warnings about one version of the access file.
 const WARNINGS_MAX: usize = 20;
 
-/// The files that decide about access.
-#[derive(Debug, Clone)]
-pub struct AccessControlFilePaths {
-    /// The access rules; without them every client may do everything.
-    pub rules: Option<PathBuf>,
-    /// The file in which the latest keys for tokens are kept.
-    pub token_keys: PathBuf,
-    /// Whether the process is a member of the cluster. The field `peers` of the access file is for members only: a replicator has a mode of
-    /// its own for its node.
-    pub for_member: bool,
-}
-
 /// Why the files cannot be put in force, in one line for the user.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessLoadError {
     /// The access file cannot be read.
     #[error("cannot read the access rules in {path}: {1}", path = redacted_path(.0))]
     Unreadable(PathBuf, io::Error),
+    /// A file of `--tls-dir` cannot be read at the start.
+    #[error(
+        "{0}; --tls-dir needs this host's directory from 'raftctl cert init HOST...', owned by the user of this process"
+    )]
+    Directory(Box<Self>),
     /// The access file has a mistake.
     #[error("the access rules in {0} are invalid: {1}")]
     Invalid(PathBuf, AccessFileError),
@@ -71,10 +67,7 @@ pub enum AccessLoadError {
 struct AccessPolicy {
     rules: Option<AccessRules>,
     tokens: Option<TokenSettings>,
-    /// The TLS mode for members, if the access file sets it.
-    peers_mode: Option<TlsMode>,
-    /// The TLS mode for clients, if the access file sets it.
-    clients_mode: Option<TlsMode>,
+    modes: FileModes,
     /// The hash of the file, by which an operator sees that a change is in force; `None` without a file.
     sha256: Option<String>,
 }
@@ -95,10 +88,12 @@ pub struct AccessGuard {
 
 struct AccessGuardInner {
     security: TlsReloader,
-    files: AccessControlFilePaths,
+    config: ServerSecurity,
     access: watch::Sender<Arc<AccessPolicy>>,
     changes: Mutex<FileChangeDetector>,
     keys: IssuerKeySource,
+    /// See [`AccessGuard::report_replicator`].
+    has_open_replicator: AtomicBool,
     session_owners: SessionOwners,
     audit: Arc<AuditLog>,
     metrics: AccessGuardMetrics,
@@ -126,25 +121,43 @@ pub(crate) struct AccessChangeWatcher {
 }
 
 impl AccessGuard {
-    /// Reads all files.
-    pub fn open(security: TlsReloader, files: AccessControlFilePaths) -> Result<Self, AccessLoadError> {
+    /// Reads all files. The latest keys for tokens are kept in the file `token_keys`.
+    pub fn open(config: ServerSecurity, token_keys: PathBuf) -> Result<Self, AccessLoadError> {
+        let security = TlsReloader::new(config.files.clone(), config.modes);
         // A change during the first read is noticed later.
-        let changes = FileChangeDetector::new(security.paths().into_iter().chain(files.rules.clone()));
+        let changes = FileChangeDetector::new(security.paths().into_iter().chain(config.access.clone()));
         let guard = Self {
             shared: Arc::new(AccessGuardInner {
                 security,
                 access: watch::Sender::new(Arc::default()),
                 changes: Mutex::new(changes),
-                keys: IssuerKeySource::new(files.token_keys.clone()),
-                files,
+                keys: IssuerKeySource::new(token_keys),
+                config,
+                has_open_replicator: AtomicBool::new(false),
                 session_owners: SessionOwners::default(),
                 audit: Arc::default(),
                 metrics: AccessGuardMetrics::default(),
             }),
         };
-        guard.load_rules()?;
-        guard.load_certificates()?;
-        Ok(guard)
+        match guard.load_rules().and_then(|()| guard.load_certificates()) {
+            Ok(()) => Ok(guard),
+            Err(why @ (AccessLoadError::Unreadable(..) | AccessLoadError::Tls(TlsError::Unreadable(..))))
+                if guard.shared.config.exposure.has_directory =>
+            {
+                Err(AccessLoadError::Directory(Box::new(why)))
+            }
+            Err(why) => Err(why),
+        }
+    }
+
+    /// The ways in which the server may be more closed or more open than its user expects. Each line continues the name of the server.
+    pub fn warnings(&self) -> Vec<String> {
+        let modes = self.security().modes;
+        let access = self.shared.access.borrow();
+        self.shared
+            .config
+            .exposure
+            .warnings(modes, access.modes, access.rules.as_ref())
     }
 
     /// Adds the metrics of access and certificates to the registry.
@@ -169,9 +182,29 @@ impl AccessGuard {
         self.shared.security.current()
     }
 
-    /// Why changed files are not in force, if there is such a problem.
+    /// Whether everybody in the network may do everything for as long as this process runs.
+    pub fn stays_open(&self) -> bool {
+        let ServerSecurity { exposure, access, .. } = &self.shared.config;
+        exposure.protection == Protection::Insecure && exposure.reach > Reach::Loopback && access.is_none()
+    }
+
+    /// Tells the guard of a node whether its replicator [stays open](Self::stays_open).
+    pub fn report_replicator(&self, stays_open: bool) {
+        self.shared
+            .has_open_replicator
+            .store(stays_open, Ordering::Relaxed);
+    }
+
+    /// Why certificates or rules are not in force, if there is such a problem.
     pub fn problem(&self) -> Option<String> {
-        self.shared.security.problem()
+        let is_bypassed = self.shared.has_open_replicator.load(Ordering::Relaxed)
+            && !self.allows_anonymous(Permission::Read);
+        let bypass = "the replicator has --insecure and no access rules, so everybody in the network can read all events at its port: \
+                      give it --tls-dir, or the node's certificates and --access";
+        self.shared
+            .security
+            .problem()
+            .or_else(|| is_bypassed.then(|| bypass.to_owned()))
     }
 
     /// Describes the access rules and TLS settings in force, for the path `/status`.
@@ -229,14 +262,14 @@ impl AccessGuard {
 
     /// Whether any call can be rejected, now or later.
     pub(crate) fn is_active(&self) -> bool {
-        self.shared.files.rules.is_some() || self.shared.security.may_use_tls()
+        self.shared.config.access.is_some() || self.has_rules() || self.shared.security.may_use_tls()
     }
 
     /// Reads the access file.
     fn load_rules(&self) -> Result<(), AccessLoadError> {
-        let AccessGuardInner { files, access, .. } = &*self.shared;
+        let AccessGuardInner { config, access, .. } = &*self.shared;
         let mut sha256 = None;
-        let (file, rules) = match &files.rules {
+        let (file, rules) = match &config.access {
             None => (AccessFile::default(), None),
             Some(path) => {
                 let wrong = |why| AccessLoadError::Invalid(path.clone(), why);
@@ -254,15 +287,27 @@ impl AccessGuard {
         {
             tracing::warn!("{warning}");
         }
-        if rules.is_none() && self.has_rules() {
-            tracing::warn!("Audit: the access file has no rules any more, so every client may do everything");
+        let modes = FileModes {
+            peers: file.peers.filter(|_| config.is_node),
+            clients: file.clients,
+        };
+        let is_given = rules.is_some();
+        let rules = rules.or_else(|| config.exposure.default_rules(modes));
+        if !is_given && self.has_rules() && access.borrow().rules != rules {
+            let who = match &rules {
+                None => "every client may do everything",
+                Some(rules) if rules.are_for_certificates() => {
+                    "every client with a certificate may do everything"
+                }
+                Some(_) => "no client is admitted",
+            };
+            tracing::warn!("Audit: the access file has no rules any more, so {who}");
         }
         self.shared.metrics.has_rules.set(rules.is_some().into());
         access.send_replace(Arc::new(AccessPolicy {
             rules,
             tokens: file.tokens,
-            peers_mode: file.peers.filter(|_| files.for_member),
-            clients_mode: file.clients,
+            modes,
             sha256,
         }));
         Ok(())
@@ -270,11 +315,8 @@ impl AccessGuard {
 
     /// Reads certificates, keys and CAs, for the modes in the access file.
     fn load_certificates(&self) -> Result<(), AccessLoadError> {
-        let access = self.shared.access.borrow();
-        let peers = access.peers_mode;
-        let clients = access.clients_mode;
         // The lock is not held while files are read.
-        drop(access);
+        let FileModes { peers, clients } = self.shared.access.borrow().modes;
         Ok(self.shared.security.load(peers, clients)?)
     }
 
@@ -379,7 +421,7 @@ impl AccessGuard {
         match required_access(&call.path) {
             // The token can only add to the status, so one that is not accepted counts as none.
             RequiredAccess::Nothing
-                if self.hides_operations_from(None)
+                if !self.reads_everything(&CallerIdentity::Anonymous)
                     && call.limited_access() == LimitedClientAccess::PublicStatus =>
             {
                 Ok(Box::pin(self.verify_token(call, headers))
@@ -457,8 +499,10 @@ impl AccessGuard {
                 .map_err(|why| unauthenticated(&why.to_string()))
         };
         let as_client = || {
-            call.client(modes)
-                .map_err(|why| unauthenticated(&why.to_string()))
+            call.client(modes).map_err(|why| match why {
+                AuthenticationError::ClientWithoutTls => needs_tls(access.tokens.as_ref()),
+                why => unauthenticated(&why.to_string()),
+            })
         };
         let needed = match required_access(&call.path) {
             RequiredAccess::Membership => return Ok((as_member()?, None)),
@@ -479,10 +523,12 @@ impl AccessGuard {
         };
         let checked = rules.check(&identity, needed, call.method(), || call.limited_access());
         let granted = checked.map_err(|denied| match denied {
-            AccessRejection::Unauthenticated(why) if call.has_ignored_token() => unauthenticated(&format!(
-                "{why}. The token of the request does not count, as tokens is missing in the access rules"
-            )),
-            AccessRejection::Unauthenticated(why) => unauthenticated(&why),
+            AccessRejection::Unauthenticated(lacking) => needs_identity(
+                call.method(),
+                lacking,
+                access.tokens.as_ref(),
+                call.has_ignored_token(),
+            ),
             AccessRejection::Forbidden(why) => forbidden(&why),
         })?;
         let limits = granted.map(|granted| {

@@ -33,6 +33,9 @@ pub enum CallerIdentity {
         /// URIs.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         uris: Vec<String>,
+        /// The groups of the client. They grant permissions, and are no part of its name as submitter or owner.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        organizations: Vec<String>,
     },
     /// A Kubernetes ServiceAccount, as `NAMESPACE/NAME`.
     ServiceAccount(String),
@@ -52,6 +55,7 @@ impl CallerIdentity {
                 common_name,
                 dns_names,
                 uris,
+                ..
             } => {
                 let names = common_name.iter().map(|name| (b'c', name));
                 let names = names.chain(dns_names.iter().map(|name| (b'd', name)));
@@ -79,6 +83,7 @@ impl CallerIdentity {
                 common_name,
                 dns_names,
                 uris,
+                ..
             } => {
                 let names = common_name.iter().map(|name| ("cn:", name));
                 let names = names.chain(uris.iter().map(|name| ("uri:", name)));
@@ -103,8 +108,9 @@ impl CallerIdentity {
             common_name,
             dns,
             uris,
+            organizations,
         } = &**names;
-        let all = common_name.iter().chain(dns).chain(uris);
+        let all = common_name.iter().chain(dns).chain(uris).chain(organizations);
         let bytes: usize = all.map(String::len).sum();
         if bytes > NAMES_BYTES_MAX {
             return Err(AuthenticationError::LongNames(bytes));
@@ -113,6 +119,7 @@ impl CallerIdentity {
             common_name: common_name.clone(),
             dns_names: dns.clone(),
             uris: uris.clone(),
+            organizations: organizations.clone(),
         })
     }
 }
@@ -121,7 +128,7 @@ impl CallerIdentity {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthenticationError {
     #[error(
-        "{method} is for members of the cluster, which have to use TLS here: start the caller with --tls-peers require"
+        "{method} is for members of the cluster, which have to use TLS here: start the caller with --tls-dir or its certificates, and --tls-peers require"
     )]
     MemberWithoutTls { method: String },
     #[error("{method} is for members of the cluster: {why}")]
@@ -132,7 +139,7 @@ pub(crate) enum AuthenticationError {
     NoMember { method: String },
     #[error("the request gives the identity of another client, which only members of the cluster may do")]
     Impersonation,
-    #[error("this port requires TLS: connect with TLS (raftctl: --cacert)")]
+    #[error("this port requires TLS")]
     ClientWithoutTls,
     #[error("{0}")]
     ClientRejected(String),
@@ -151,6 +158,7 @@ impl fmt::Display for CallerIdentity {
                 common_name,
                 dns_names,
                 uris,
+                ..
             } => {
                 let mut names = common_name
                     .iter()
@@ -176,6 +184,7 @@ mod tests {
                 common_name: common_name.map(str::to_owned),
                 dns_names: dns_names.iter().map(|&name| name.to_owned()).collect(),
                 uris: uris.iter().map(|&name| name.to_owned()).collect(),
+                organizations: vec!["group".to_owned()],
             };
         for (identity, expected) in [
             (CallerIdentity::Anonymous, ""),
@@ -205,6 +214,7 @@ mod tests {
                 common_name: None,
                 dns_names,
                 uris: Vec::new(),
+                organizations: Vec::new(),
             }
             .as_owner()
         };

@@ -92,7 +92,6 @@ pub static TABLE: &[GrpcMethodAccessSpec] = {
         row("Raft/TimeoutNow", Nothing, &[]),
         row("Raft/CompareHash", Nothing, &[]),
         row("Raft/AnnounceAddresses", Nothing, &[]),
-        row("Raft/ReportArchiver", Nothing, &[]),
         row("Raft/ReadHistory", Nothing, &[]),
         row("Raft/ReadResults", Nothing, &[]),
         row("Raft/ForwardQuery", Nothing, &[]),

@@ -1,6 +1,8 @@
-//! The [rules](ExpiryRules) of expiry, which nodes take as flags, and which the operator checks.
+//! The [rules](ExpiryRules) of expiry, which nodes take as flags, and which the operator checks, and the check for [slips] in
+//! everything that deletes for good.
 
 mod rules;
+pub mod slips;
 #[cfg(test)]
 mod tests;
 

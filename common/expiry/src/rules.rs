@@ -32,7 +32,7 @@ pub enum InvalidExpiryRule {
         "no subject can begin with the prefix: give at most {PREFIX_BYTES_MAX} bytes without control characters"
     )]
     ImpossiblePrefix,
-    #[error("{0:?} is no age: give a number with a unit, such as 90s, 30m, 12h or 7d")]
+    #[error("{0:?} is no age: give a number with a unit, such as 90s, 30min, 12h or 7d")]
     MalformedAge(String),
     #[error("the text has several rules: give each in a flag or on a line of its own")]
     SeveralRules,

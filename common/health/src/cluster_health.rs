@@ -19,6 +19,9 @@ use crate::{
 /// A member that has responded to the leader within this time works, even if it cannot be reached from here.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
 
+/// Members that support a higher feature level than this serve no clients below it. Version 0.5.0 supports none, and serves at any level.
+pub const SERVED_LEVEL_MIN: u32 = 6;
+
 /// Whether submissions succeed, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteAvailability {
@@ -63,8 +66,7 @@ impl std::fmt::Display for FeatureLevelLagReason<'_> {
                 ),
                 FeatureLevelWaitKind::Command => write!(
                     formatter,
-                    "a cluster with --retain-all raises the level only on command, and {rollback}: upgrade the archiver, and run \
-                     'raftctl feature-level raise'"
+                    "the level rises only on command, and {rollback}: upgrade the archiver, and run 'raftctl feature-level raise'"
                 ),
                 _ => formatter.write_str(&wait.message),
             },
@@ -161,12 +163,37 @@ impl<'a> ClusterHealth<'a> {
         members.map(|status| status.node).collect()
     }
 
-    /// The highest feature level that a member uses; `None` if none responds. Versions without levels are at 1.
+    /// The highest feature level that a member uses; `None` if none responds.
     pub fn feature_level(&self) -> Option<u32> {
-        self.members
-            .iter()
-            .map(|status| status.feature_level.max(1))
-            .max()
+        self.members.iter().map(|status| status.feature_level).max()
+    }
+
+    /// The numbers of the members that serve no clients until a command raises the level to [`SERVED_LEVEL_MIN`]. There are none unless
+    /// a member of version 0.5.0 leads: a later version raises the level as soon as it is elected.
+    pub fn nodes_awaiting_served_level(&self) -> Vec<u32> {
+        let needs_level = |status: &NodeStatus| status.feature_level_max > SERVED_LEVEL_MIN;
+        let raises_level =
+            |leader| needs_level(leader) || level_wait_kind(leader) == Some(FeatureLevelWaitKind::Raising);
+        if self.feature_level() >= Some(SERVED_LEVEL_MIN)
+            || self.leader.is_none()
+            || self.leader_status().is_some_and(raises_level)
+        {
+            return Vec::new();
+        }
+        self.nodes_with(|status| needs_level(status) && !member::is_removed(status))
+    }
+
+    /// Whether the feature level is about to rise on a member, provided that all members and their replicators work.
+    pub fn is_feature_level_rising(&self) -> bool {
+        use FeatureLevelWaitKind::{NoAnswer, NoReplicator, Raising};
+        let wait = self.leader_status().and_then(level_wait_kind);
+        let level = self.feature_level();
+        // A member that works reports its levels to the leader within moments.
+        matches!(wait, Some(Raising | NoAnswer | NoReplicator))
+            || self
+                .members
+                .iter()
+                .any(|status| Some(status.feature_level) < level)
     }
 
     /// Why a cluster at `level` stays below what a member supports; `None` if it does not.
@@ -217,19 +244,11 @@ impl<'a> ClusterHealth<'a> {
         }
     }
 
-    /// The leader rejects submissions unless it and a majority have space, and says so. A leader of version 0.1.0, which reports no commit,
-    /// does not say it. It also rejects them while it needs a follower with a full log, because the others do not keep up.
+    /// The leader rejects submissions unless it and a majority have space, and says so.
     fn lacks_space(&self, leader: &NodeStatus) -> bool {
-        let needs_full_log =
-            leader.git_commit.is_empty() && self.reachable_voters().any(|status| status.log_full);
-        let is_behind = |status: &NodeStatus| {
-            progress(leader, status.member_id).is_some_and(|progress| !progress.caught_up)
-        };
         leader.lacks_room
             || member::space_shortage(leader).is_some()
-            || !self.has_majority_without(|status| {
-                member::space_shortage(status).is_some() || needs_full_log && is_behind(status)
-            })
+            || !self.has_majority_without(|status| member::space_shortage(status).is_some())
     }
 
     /// Whether a majority of the voters works, but only together with voters whose disks are full. This needs no leader: such disks may
@@ -401,6 +420,10 @@ impl<'a> ClusterHealth<'a> {
             words::nodes(&members)
         )
     }
+}
+
+fn level_wait_kind(leader: &NodeStatus) -> Option<FeatureLevelWaitKind> {
+    leader.feature_level_wait.as_ref().map(FeatureLevelWait::kind)
 }
 
 fn cannot_store(status: &NodeStatus) -> bool {

@@ -5,9 +5,6 @@ use raftlog_proto::v1::{Consumer, ConsumerLimit, ConsumerStall, ConsumerStatus, 
 
 use crate::{cluster_health::ClusterHealth, member, words};
 
-/// The feature level from which a cluster has consumers.
-pub const CONSUMERS_LEVEL: u32 = 4;
-
 /// A consumer without a pull for this long has no workers. A single pull waits for up to a minute.
 const IDLE_MAX_MILLISECONDS: u64 = 120_000;
 
@@ -24,14 +21,14 @@ impl ObservedConsumerList {
     /// The consumers, as far as they follow from the statuses of the members; `None` if the leader has to be queried.
     pub fn from_statuses(health: &ClusterHealth<'_>) -> Option<Self> {
         let lacks_replicator = |leader| member::replicator(leader).is_none();
-        let reason = match health.feature_level() {
-            None => "no member answers",
-            Some(level) if level < CONSUMERS_LEVEL => return Some(Self::Checked(Vec::new())),
-            Some(_) if health.leader.is_none() => "only the leader knows them, and no leader answers",
-            Some(_) if health.leader_status().is_some_and(lacks_replicator) => {
-                "the leader's replicator serves them, and it is not connected"
-            }
-            Some(_) => return None,
+        let reason = if !health.has_members() {
+            "no member answers"
+        } else if health.leader.is_none() {
+            "only the leader knows them, and no leader answers"
+        } else if health.leader_status().is_some_and(lacks_replicator) {
+            "the leader's replicator serves them, and it is not connected"
+        } else {
+            return None;
         };
         Some(Self::Unchecked(reason.to_owned()))
     }

@@ -22,6 +22,18 @@ pub struct DeliverStatus {
     pub delivered: u64,
     /// Attempts of this process that have failed.
     pub failed_attempts: u64,
+    /// With `--restore-settings`: the latest change of the consumer's settings by another client, until a minute after it was undone.
+    pub changed_settings: Option<DeliverSettingsChange>,
+}
+
+/// Settings of the consumer that another client has changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeliverSettingsChange {
+    /// Their names, such as `max_rate`.
+    pub names: Vec<String>,
+    /// Whether they have the declared values again. If not, an attempt to restore them has failed.
+    pub restored: bool,
 }
 
 /// Why `raftctl deliver` cannot work for its consumer.
@@ -52,7 +64,7 @@ pub enum DeliverProblemKind {
     ConsumerDiffers,
     /// The cluster or the owner has as many consumers as it may have.
     TooManyConsumers,
-    /// The cluster is below the feature level of consumers.
+    /// The cluster is below the feature level that the consumer needs.
     FeatureUnavailable,
     /// The cluster calls the name or a setting invalid, such as a start beyond the next operation.
     InvalidSettings,
@@ -71,7 +83,7 @@ pub struct DeliverConsumerStats {
     pub position: u64,
     /// Operations that are due and not done; `None` until they are counted.
     pub pending: Option<u64>,
-    /// The same without the operations of parked queues; also `None` if the leader is too old to count them.
+    /// The same without the operations of parked queues.
     pub pending_unparked: Option<u64>,
     /// The figure for autoscalers, which allows for postponements and limits.
     pub pending_runnable: Option<u64>,
@@ -93,7 +105,7 @@ pub struct DeliverConsumerStats {
     pub parked: u32,
     /// `OUT_OF_RANGE`, `CHUNK_DAMAGED` or `TOO_MANY_QUEUES`.
     pub stalled: Option<String>,
-    /// Operations that wait for the delay; `None` until they are counted, and if the leader is too old to have delays.
+    /// Operations that wait for the delay; `None` until they are counted.
     pub scheduled: Option<u64>,
     /// Whether the consumer gives no new leases until it is resumed.
     pub paused: bool,

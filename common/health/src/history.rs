@@ -8,12 +8,9 @@ use crate::words;
 /// From this feature level on, history moves to the replicators.
 pub const CHUNKS_LEVEL: u32 = 5;
 
-/// The state of the member's history; `None` if it drops old operations. Old versions have their history in the node's log.
+/// The state of the member's history; `None` if it drops old operations.
 pub fn state(status: &NodeStatus) -> Option<HistoryState> {
-    match status.history {
-        Some(history) => Some(history.state()),
-        None => status.retain_all.then_some(HistoryState::InLog),
-    }
+    status.history.map(|history| history.state())
 }
 
 /// Whether the member has every operation from its own first index to its own commit index.

@@ -44,7 +44,7 @@ impl<'a> MemberLogHistoryStatuses<'a> {
     }
 
     /// The statuses of the members that keep all operations.
-    fn retaining_all(&self) -> impl Iterator<Item = &'a NodeStatus> {
+    fn keeping_history(&self) -> impl Iterator<Item = &'a NodeStatus> {
         self.statuses().filter(|status| history::state(status).is_some())
     }
 
@@ -58,21 +58,21 @@ impl<'a> MemberLogHistoryStatuses<'a> {
         let counts = |status: &&NodeStatus| {
             self.reaches_all_logs(status) || history::has_moved(status) && status.commit_index > 0
         };
-        self.retaining_all()
+        self.keeping_history()
             .filter(counts)
             .map(|status| status.first_index)
             .min()
     }
 
     fn reaches_all_logs(&self, status: &NodeStatus) -> bool {
-        self.retaining_all().all(|other| reaches_log_of(status, other))
+        self.keeping_history().all(|other| reaches_log_of(status, other))
     }
 
     fn holders(&self) -> impl Iterator<Item = &'a NodeStatus> {
         let first = self.first_index();
         // While every log begins at index 1, even a member without operations reaches them all.
-        let is_history_empty = self.retaining_all().all(|status| status.commit_index == 0);
-        self.retaining_all()
+        let is_history_empty = self.keeping_history().all(|status| status.commit_index == 0);
+        self.keeping_history()
             .filter(move |status| is_history_empty || status.last_index > 0)
             .filter(move |status| {
                 history::is_intact(status)
@@ -121,12 +121,29 @@ impl<'a> MemberLogHistoryStatuses<'a> {
                 let has_begun =
                     history::kept(status).is_some_and(|kept| kept.kept_through >= status.first_index);
                 let only_receives = history::is_copying(status) && !(member.voter && has_begun);
-                history::state(status).is_none() || only_receives || status.last_index == 0
+                history::state(status).is_none()
+                    || only_receives
+                    || status.last_index == 0
+                    || self.is_covered(status, leaving)
             }
             // Otherwise a failed attempt to add a member could not be undone.
             None => !member.voter,
         });
         !self.has_moved() || have_nothing || self.holders().any(|status| !leaving.contains(&status.member_id))
+    }
+
+    /// Whether a member that stays has all operations of this intact one. It need not have the whole history, because the histories of an
+    /// upgraded cluster begin at different indexes.
+    fn is_covered(&self, status: &NodeStatus, leaving: &[u64]) -> bool {
+        let mut staying = self
+            .statuses()
+            .filter(|other| !leaving.contains(&other.member_id));
+        history::is_intact(status)
+            && staying.any(|other| {
+                other.last_index > 0
+                    && lasting_first_index(other).is_some_and(|first| first <= status.first_index)
+                    && self.reaches_all_logs(other)
+            })
     }
 
     /// Checks that no member can give `own` the history that it lacks. The administrator has declared the members with the IDs `lost` to
@@ -158,6 +175,17 @@ impl<'a> MemberLogHistoryStatuses<'a> {
             Err(HistoryLossRejection::MaybeHeldBy(doubtful))
         }
     }
+}
+
+/// The first of the operations that a member is known to have and will keep. A member of 0.5.0 that drops operations reports no cap, and
+/// keeps those of its replicator from its upgrade on.
+fn lasting_first_index(status: &NodeStatus) -> Option<u64> {
+    if history::state(status).is_some() {
+        return history::is_intact(status).then_some(status.first_index);
+    }
+    let replicator = status.replicator.as_ref()?;
+    (replicator.connected && replicator.cap.is_none() && replicator.first_index > 0)
+        .then_some(replicator.first_index)
 }
 
 fn is_unknown(status: &NodeStatus) -> bool {

@@ -9,33 +9,39 @@
 //!
 //! Nothing here knows Kubernetes, reads a clock, or remembers an earlier status.
 
+mod archivers;
 mod cluster_health;
 mod consumers;
 mod deliver;
 mod findings;
 pub mod history;
 mod history_replicas;
-mod legacy_status;
 pub mod member;
+mod member_settings;
 mod observation;
 mod raft_status_view;
 mod rollback;
 #[cfg(test)]
 mod tests;
+pub mod volume;
 pub mod words;
 
 // raftctl's tests share the fixture, which therefore names this crate.
 #[cfg(test)]
 extern crate self as raftlog_health;
 
-pub use cluster_health::{ClusterHealth, FeatureLevelLagReason, WriteAvailability};
-pub use consumers::{CONSUMERS_LEVEL, ObservedConsumer, ObservedConsumerList};
-pub use deliver::{DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState};
+pub use cluster_health::{ClusterHealth, FeatureLevelLagReason, SERVED_LEVEL_MIN, WriteAvailability};
+pub use consumers::{ObservedConsumer, ObservedConsumerList};
+pub use deliver::{
+    DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverSettingsChange, DeliverStatus,
+    EndpointState,
+};
 pub use findings::{
     DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind, feature_findings, findings,
     notes,
 };
 pub use history_replicas::{HistoryLossRejection, MemberLogHistoryStatuses};
+pub use member_settings::{LearnerSettingsObstacle, learner_settings_obstacle};
 pub use observation::{LivenessEvidence, NodeObservation, StatusFetchError, UnreachableReason};
 pub use raft_status_view::{RaftStatusView, newest_configuration};
 pub use rollback::VersionRollbackFeasibility;

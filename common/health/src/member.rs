@@ -2,8 +2,10 @@
 
 use raftlog_proto::v1::{
     ExecutionBacklog, ExecutionPace, ExecutorStatus, Member, MemberProgress, NodeStatus, NotReadyKind,
-    ParkingStatus, ReplicatorStatus, Role,
+    ParkingStatus, ReplicatorStatus, Role, VolumeForecast,
 };
+
+use crate::volume;
 
 /// Whether the node considers itself the leader.
 pub fn leads(status: &NodeStatus) -> bool {
@@ -104,6 +106,14 @@ pub fn disk_percent(status: &NodeStatus) -> Option<u8> {
     u8::try_from(percent).ok()
 }
 
+/// The volume of the node or of its replicator that is filling, or the one that is full first if both are. `None` once the disk is full.
+pub fn filling_volume(status: &NodeStatus) -> Option<&VolumeForecast> {
+    let volumes = status.volume.iter().chain(volume::of_replicator(status));
+    volumes
+        .filter(|volume| volume.filling && !status.disk_full)
+        .min_by_key(|volume| volume::urgency(volume))
+}
+
 /// The status of the node's replicator, while that is connected.
 pub fn replicator(status: &NodeStatus) -> Option<&ReplicatorStatus> {
     status
@@ -165,7 +175,7 @@ pub fn waiting(status: &NodeStatus) -> u64 {
     executed_index(status).map_or(0, |executed| status.commit_index.saturating_sub(executed))
 }
 
-/// How long committed operations wait for execution. Old versions do not report it.
+/// How long committed operations wait for execution.
 pub(crate) fn backlog(status: &NodeStatus) -> ExecutionBacklog {
     replicator(status)
         .and_then(|replicator| replicator.backlog)
@@ -194,14 +204,16 @@ pub fn lag(status: &NodeStatus, operations_max: u64) -> Option<ExecutorLag> {
     }
 }
 
-/// The highest feature level that its replicator supports, if it knows that. It remembers that of an old replicator which it rejects.
+/// The highest feature level that its replicator supports, if it knows that.
 pub fn replicator_feature_level(status: &NodeStatus) -> Option<u32> {
     Some(status.replicator.as_ref()?.feature_level_max).filter(|level| *level > 0)
 }
 
-/// Whether its replicator does not support the feature level of the cluster, and so gets no operations.
-pub(crate) fn has_old_replicator(status: &NodeStatus) -> bool {
-    replicator_feature_level(status).is_some_and(|level| level < status.feature_level)
+/// The node's line about a replicator whose version is not its own.
+pub fn replicator_version_mismatch(status: &NodeStatus) -> Option<&str> {
+    let mut reasons = status.not_ready_reasons.iter();
+    let reason = reasons.find(|reason| reason.kind() == NotReadyKind::ReplicatorVersion)?;
+    Some(&reason.message)
 }
 
 /// On a leader: the other members that have reported their feature levels and settings to it.
@@ -217,15 +229,14 @@ pub fn history_from(status: &NodeStatus) -> Option<u64> {
     Some(replicator(status)?.first_index).filter(|first| *first > 0)
 }
 
-/// Whether its replicator has `--retain-all`. An old node does not pass the setting on.
-pub fn replicator_retains_all(status: &NodeStatus) -> Option<bool> {
-    replicator_feature_level(status)?;
+/// Whether its replicator drops no operations.
+pub fn replicator_keeps_history(status: &NodeStatus) -> Option<bool> {
     Some(replicator(status)?.retain_all)
 }
 
 /// Whether neither the node nor, as far as it is known, its replicator drops operations.
-pub fn retains_all(status: &NodeStatus) -> bool {
-    status.retain_all && replicator_retains_all(status) != Some(false)
+pub fn keeps_history(status: &NodeStatus) -> bool {
+    status.retain_all && replicator_keeps_history(status) != Some(false)
 }
 
 #[cfg(test)]

@@ -3,14 +3,12 @@
 use raftlog_proto::v1::{Member, NodeStatus};
 use serde::Serialize;
 
-use crate::legacy_status;
-
 /// One node. Without a status, it counts as down unless `liveness_evidence` or the leader says otherwise.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeObservation {
     /// The address at which the node was queried.
     pub endpoint: String,
-    /// Its status. [`NodeObservation::responded`] completes that of old versions.
+    /// Its status.
     pub status: Option<NodeStatus>,
     /// The error, if there is no status.
     pub unreachable: Option<StatusFetchError>,
@@ -30,9 +28,7 @@ pub struct NodeObservation {
 
 impl NodeObservation {
     /// A node that has given its status.
-    pub fn responded(endpoint: String, mut status: NodeStatus) -> Self {
-        legacy_status::add_typed_reasons(&mut status);
-        legacy_status::forget_removed_members(&mut status);
+    pub fn responded(endpoint: String, status: NodeStatus) -> Self {
         Self {
             endpoint,
             status: Some(status),
@@ -101,7 +97,7 @@ impl StatusFetchError {
 pub enum LivenessEvidence {
     /// It has completed a call as leader, through a follower.
     Leads,
-    /// A follower still hears from it as leader, after it should have noticed its end.
+    /// A follower has heard from it as leader since the caller began to ask.
     HeardByFollower,
     /// The leader hears from it.
     AnswersLeader,

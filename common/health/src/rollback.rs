@@ -5,7 +5,7 @@ use std::fmt;
 
 use raftlog_proto::v1::NodeStatus;
 
-use crate::{cluster_health::ClusterHealth, history, member, words};
+use crate::{cluster_health::ClusterHealth, member, words};
 
 /// Whether a version that supports only the cluster's feature level can read the directories of all replicators. It is shown as a clause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,11 +51,8 @@ impl VersionRollbackFeasibility {
     }
 }
 
-/// Version 0.4.0 does not report the level, but it reports chunks.
 fn directory_level(status: &NodeStatus) -> Option<u32> {
-    let of_chunks = history::kept(status).map(|_| history::CHUNKS_LEVEL);
-    let reported = member::replicator(status).map(|replicator| replicator.directory_feature_level);
-    reported.filter(|level| *level > 0).or(of_chunks)
+    Some(member::replicator(status)?.directory_feature_level).filter(|level| *level > 0)
 }
 
 impl fmt::Display for VersionRollbackFeasibility {

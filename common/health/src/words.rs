@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) const MICROS_PER_MILLI: u64 = 1_000;
-const MILLIS_PER_SECOND: u64 = 1_000;
+pub(crate) const MILLIS_PER_SECOND: u64 = 1_000;
 
 /// Lists items as `a`, `a and b` or `a, b and c`.
 pub(crate) fn list(items: &[String]) -> String {

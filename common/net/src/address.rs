@@ -40,7 +40,7 @@ fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Whether an error means that the host lacks this version of IP.
-fn lacks_version(error: &io::Error) -> bool {
+pub(crate) fn lacks_version(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
         || error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
@@ -57,6 +57,16 @@ pub fn loopback() -> IpAddr {
     let v4 = Ipv4Addr::LOCALHOST.into();
     let v6 = Ipv6Addr::LOCALHOST.into();
     if !exists(v4) && exists(v6) { v6 } else { v4 }
+}
+
+/// Whether the host of `HOST:PORT` is `localhost` or an address of loopback. Other names are not resolved, because that may change.
+pub fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().to_canonical().is_loopback(),
+        Err(_) => address
+            .rsplit_once(':')
+            .is_some_and(|(host, _)| host.eq_ignore_ascii_case("localhost")),
+    }
 }
 
 /// The name of the `RaftCluster`, if this is the address that the operator gives one of its pods, such as `demo-0.demo-peers.shop.svc:5001`.

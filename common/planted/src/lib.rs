@@ -103,9 +103,8 @@ bugs! {
     TickWhileBehind "tick-while-behind" "a leader appends ticks for a deadline that an operation in its log has reached already",
     OverdueDeadlineIgnored "overdue-deadline-ignored" "a deadline that the last operation has left behind gets no tick",
     TicksUnlimited "ticks-unlimited" "a leader appends ticks as fast as its state machine applies them",
-    LevelWithoutReplicator "level-without-replicator" "a leader raises the feature level although a replicator does not support it",
     HalfSubmissionInSnapshot "half-submission-in-snapshot" "a replicator takes a snapshot inside a submission",
-    HistoryGapAccepted "history-gap-accepted" "with `--retain-all`, a member takes a snapshot instead of the operations before it",
+    HistoryGapAccepted "history-gap-accepted" "a member that keeps its history takes a snapshot instead of the operations before it",
     FsyncSkipped "fsync-skipped"
         "a write to the log counts before it is fsynced",
     NoSyncAfterRecovery "no-sync-after-recovery"
@@ -220,7 +219,7 @@ bugs! {
     KeptBeforeFsync "kept-before-fsync" "a replicator reports operations as kept before it has fsynced them",
     SnapshotBeforeCopy "snapshot-before-copy" "a member installs a snapshot before it has copied the operations that it skips",
     SealedBeforeStored "sealed-before-stored" "a replicator drops its log although the disk had no space for the chunk",
-    PromiseForgotten "promise-forgotten" "a replicator drops history without --retain-all, although its node relies on it",
+    PromiseForgotten "promise-forgotten" "a replicator with a cap drops history, although its node relies on it",
     WaitsInsteadOfCopying "waits-instead-of-copying" "a replicator that is ahead of its node waits, although the node waits for its copy",
     CopiesFromOwnConfiguration "copies-from-own-configuration" "a member copies history only from the members that its own log lists",
     EmptiedReplicatorRestored "emptied-replicator-restored" "an emptied replicator starts from a snapshot instead of copying history",
@@ -290,6 +289,20 @@ bugs! {
         "each marker has the cursor for the end of its batch",
     PendingScheduleExpires "pending-schedule-expires"
         "the cutoff for the schedules of a prefix passes a pending setting",
+    CapTakesSchedule "cap-takes-schedule"
+        "a cap drops the setting of a pending schedule",
+    OlderHistoryHidden "older-history-hidden"
+        "a member's history begins with its node's log, although its replicator has older operations",
+    BeginsLaterUnasked "begins-later-unasked"
+        "a member gives up history by itself at a level at which only an administrator may",
+    LaggingExecutorSkips "lagging-executor-skips"
+        "the executor of a member that lags skips the operations that it copies, as that of a new member does",
+    NewExecutorRepeatsHistory "new-executor-repeats-history"
+        "the executor of a new member executes the whole history that it copies",
+    HoleBeforeExecution "hole-before-execution"
+        "a replicator makes holes of operations that it has not executed",
+    HoleBeforeSnapshot "hole-before-snapshot"
+        "a replicator makes holes of operations that no snapshot of its state machine covers",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

@@ -1,4 +1,4 @@
-//! The exchange by which the leader's replicator serves consumers, from feature level 4 on.
+//! The exchange by which the leader's replicator serves consumers.
 //!
 //! The replicator begins each **epoch** from the committed table, so an epoch begins only when no checkpoint is uncommitted. Within an
 //! epoch, each checkpoint builds on the one before: the node appends it or ends the epoch.
@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::feature_gate::FeatureGate;
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
 use raftlog_time::UnixMicros;
@@ -28,10 +28,10 @@ pub enum ConsumersControl {
     Full(bool),
     /// The node is about to transfer its leadership, and waits briefly for the last checkpoint.
     Handover,
-    /// The log time. The node sends it only from feature level 5 on, so it also permits the formats of that level, until
-    /// [`End`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
-    /// It also comes whenever the gate for the features of level 6 changes.
-    LogTime(UnixMicros, FeatureGate),
+    /// The log time. It comes before [`Begin`](Self::Begin), and then every few seconds.
+    LogTime(UnixMicros),
+    /// It comes before a [`LogTime`](Self::LogTime) if it has changed. There are none at the beginning of an epoch.
+    ClockCorrections(Arc<ClockCorrections>),
     /// The response is [`FromReplicator::Expiry`](crate::FromReplicator::Expiry). The first request comes before [`Begin`](Self::Begin),
     /// unless the log cannot have a cutoff yet.
     ReviewExpiry(Arc<ExpiryReviewRequest>),
@@ -48,7 +48,7 @@ pub struct ConsumerStateDeltaCheckpoint {
     pub epoch: u64,
     /// Empty only in the last checkpoint, and with `expiry`.
     pub changes: Arc<ReplicatedKvTableDelta>,
-    /// It ends the response to [`ConsumersControl::Handover`]. From feature level 5 on, a replicator that stops sends it without a request.
+    /// It ends the response to [`ConsumersControl::Handover`]. A replicator that stops sends it without a request.
     pub is_last: bool,
     /// Instead of changes: the next `$expire` operation. The node confirms it like a checkpoint, even if it may not append it.
     pub expiry: Option<Arc<ExpiryRecord>>,
@@ -62,8 +62,8 @@ impl ConsumersControl {
             Self::Committed => Event::Committed(true),
             Self::Full(is_full) => Event::Full(is_full),
             Self::Handover => Event::Handover(true),
-            Self::LogTime(time, FeatureGate::Closed) => Event::LogTimeMicros(time.0),
-            Self::LogTime(time, FeatureGate::Open) => Event::OpenGateLogTimeMicros(time.0),
+            Self::LogTime(time) => Event::LogTimeMicros(time.0),
+            Self::ClockCorrections(corrections) => Event::ClockCorrections(corrections.encode().into()),
             Self::ReviewExpiry(request) => Event::ReviewExpiry(request.encode()),
             Self::SchedulesSettled(outcome) => Event::SchedulesSettled(outcome.encode()),
             Self::End => Event::End(true),
@@ -82,13 +82,13 @@ impl ConsumersControl {
                 Event::Committed(_) => Self::Committed,
                 Event::Full(is_full) => Self::Full(is_full),
                 Event::Handover(_) => Self::Handover,
-                Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Closed),
-                Event::OpenGateLogTimeMicros(time) => Self::LogTime(UnixMicros(time), FeatureGate::Open),
+                Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time)),
+                Event::ClockCorrections(field) => Self::ClockCorrections(decode_corrections(&field)?),
                 Event::ReviewExpiry(request) => {
                     Self::ReviewExpiry(Arc::new(ExpiryReviewRequest::decode(&request)?))
                 }
                 Event::SchedulesSettled(response) => {
-                    Self::SchedulesSettled(DueScheduleBatchOutcome::decode(response))
+                    Self::SchedulesSettled(DueScheduleBatchOutcome::decode(&response)?)
                 }
                 Event::End(_) => Self::End,
             },
@@ -102,10 +102,7 @@ impl ConsumerStateDeltaCheckpoint {
             epoch: self.epoch,
             changes: encode(&self.changes),
             last: self.is_last,
-            expiry: self
-                .expiry
-                .map(|record| record.encode().into())
-                .unwrap_or_default(),
+            expiry: self.expiry.map_or_default(|record| record.encode().into()),
         }
     }
 
@@ -117,6 +114,13 @@ impl ConsumerStateDeltaCheckpoint {
             expiry: decode_record(&checkpoint.expiry)?.map(Arc::new),
         })
     }
+}
+
+pub(crate) fn decode_corrections(field: &[u8]) -> Result<Arc<ClockCorrections>, MalformedReplicationMessage> {
+    let corrections = ClockCorrections::decode(field).map(Arc::new);
+    corrections.ok_or(MalformedReplicationMessage(
+        "the corrections for wrong clocks are invalid",
+    ))
 }
 
 fn encode(changes: &ReplicatedKvTableDelta) -> Bytes {

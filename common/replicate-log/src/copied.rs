@@ -5,7 +5,7 @@ use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
 use crate::expiry::ExpiryCutoffs;
-use crate::{LogOperation, OperationDecodeError};
+use crate::{LogOperation, OperationDecodeError, OperationPosition};
 
 /// Approximate limit on the [weight](LogOperation::weight) of the operations in one response to a member that copies history.
 pub const COPIED_BYTES_MAX: usize = 1 << 20;
@@ -29,10 +29,27 @@ pub struct CopiedOperations {
     pub is_audited: bool,
     /// The cutoffs that the holes obey; empty without holes.
     pub cutoffs: ExpiryCutoffs,
+    /// Present if the source has said that it lacks the first operation.
+    pub refusal: Option<CopyRefusal>,
     records: Bytes,
 }
 
+/// A source lacks the first operation that it was asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopyRefusal {
+    /// Present if the history of the source begins later, and it keeps all operations after this one.
+    pub source_base: Option<OperationPosition>,
+}
+
 impl CopiedOperations {
+    /// The response of a source that lacks the first operation.
+    pub fn refused(source_base: Option<OperationPosition>) -> Self {
+        Self {
+            refusal: Some(CopyRefusal { source_base }),
+            ..Self::default()
+        }
+    }
+
     /// The receiver need not apply the erasures up to this index.
     pub fn erasures_applied_through(&self) -> OperationIndex {
         if self.is_audited {
@@ -62,6 +79,7 @@ impl CopiedOperations {
             more_follow: false,
             is_audited: true,
             cutoffs: ExpiryCutoffs::new(),
+            refusal: None,
             records: records.into(),
         }
     }
@@ -74,9 +92,7 @@ impl CopiedOperations {
     ) -> Self {
         let last_hole = operations.iter().rfind(|operation| operation.is_hole());
         Self {
-            cutoffs: last_hole
-                .map(|hole| cutoffs.limited_to(hole.index))
-                .unwrap_or_default(),
+            cutoffs: last_hole.map_or_default(|hole| cutoffs.limited_to(hole.index)),
             ..Self::new(operations, source_commit)
         }
     }
@@ -142,6 +158,10 @@ impl From<CopiedOperations> for v1::CopiedOperations {
                 .map(|(prefix, cutoff)| (prefix.to_owned(), cutoff.0))
                 .collect(),
             more_follow: copied.more_follow,
+            source_base: copied
+                .refusal
+                .and_then(|refusal| refusal.source_base)
+                .map(Into::into),
             records: copied.records,
         }
     }
@@ -159,6 +179,9 @@ impl From<v1::CopiedOperations> for CopiedOperations {
                 .into_iter()
                 .map(|(prefix, cutoff)| (prefix, OperationIndex(cutoff)))
                 .collect(),
+            refusal: copied.source_base.map(|base| CopyRefusal {
+                source_base: Some(base.into()),
+            }),
             more_follow: copied.more_follow,
             records: copied.records,
         }

@@ -1,13 +1,16 @@
 //! The types of expiry, the operation that carries an [`ExpiryRecord`], and the request that leads to it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockCorrections;
 pub use raftlog_application::expire_operation;
 pub use raftlog_application::expiry::*;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
+use crate::consumers::decode_corrections;
 use crate::{LogOperation, MalformedReplicationMessage};
 
 /// The leader asks its replicator to announce these rules, and to propose the cutoffs that are due.
@@ -19,6 +22,8 @@ pub struct ExpiryReviewRequest {
     pub grace: Duration,
     /// The log time.
     pub time: UnixMicros,
+    /// The corrections for ages that are measured by it.
+    pub corrections: ClockCorrections,
     /// No cutoff moves for this long, because the node has started recently or the log time has jumped.
     pub wait: Duration,
     /// The review ends at this committed operation. It is the leader's last, unless a full disk holds the replicator back.
@@ -29,6 +34,8 @@ pub struct ExpiryReviewRequest {
     pub member_cutoffs: ExpiryCutoffs,
     /// The node would append no `$expire` operation now.
     pub is_blocked: bool,
+    /// For the prefix of each rule, the first operation that the executor has parked. The replicator adds these itself.
+    pub first_parked: BTreeMap<String, OperationIndex>,
 }
 
 impl ExpiryReviewRequest {
@@ -38,14 +45,14 @@ impl ExpiryReviewRequest {
             rules: self.rules.texts(),
             grace_micros: micros(self.grace),
             time_micros: self.time.0,
+            clock_corrections: self.corrections.encode().into(),
             wait_micros: micros(self.wait),
             commit_index: self.commit.0,
             blocked: self.is_blocked,
             later_record: self
                 .later_record
                 .as_ref()
-                .map(|record| record.encode().into())
-                .unwrap_or_default(),
+                .map_or_default(|record| record.encode().into()),
             member_cutoffs: self.member_cutoffs.encode().into(),
         }
     }
@@ -56,11 +63,13 @@ impl ExpiryReviewRequest {
                 .map_err(|_| MalformedReplicationMessage("the rules of expiry are invalid"))?,
             grace: Duration::from_micros(request.grace_micros),
             time: UnixMicros(request.time_micros),
+            corrections: *decode_corrections(&request.clock_corrections)?,
             wait: Duration::from_micros(request.wait_micros),
             commit: OperationIndex(request.commit_index),
             later_record: decode_record(&request.later_record)?,
             member_cutoffs: decode_cutoffs(&request.member_cutoffs)?,
             is_blocked: request.blocked,
+            first_parked: BTreeMap::new(),
         })
     }
 }

@@ -11,7 +11,8 @@ use raftlog_time::UnixMicros;
 use crate::schedule_batch::DueScheduleBatch;
 use crate::{
     ConsumerStateDeltaCheckpoint, ExecutorSnapshotDescriptor, MalformedReplicationMessage, NotExecutedReason,
-    OperationPosition, ParkedOperationsReport, RetainedHistory, StateMachineOutputBatch,
+    OperationPosition, ParkedOperationsReport, RetainedHistory, RetentionCap, StateMachineOutputBatch,
+    decode_level,
 };
 
 /// Maximum size of a chunk of a snapshot, in bytes.
@@ -74,6 +75,8 @@ pub struct ReplicatorPosition {
     pub member_id: Option<MemberId>,
     /// The first index in the log; 0 if it is empty.
     pub first_index: OperationIndex,
+    /// The last operation before the log, including those that it is about to drop.
+    pub base: OperationPosition,
     /// The last operation in the log.
     pub last: OperationPosition,
     /// The last operation known to be committed.
@@ -87,18 +90,16 @@ pub struct ReplicatorPosition {
     pub on_leader: bool,
     /// The TCP port at which the replicator serves clients; 0 if it is not known.
     pub client_port: u16,
-    /// The highest feature level that the replicator supports.
-    pub feature_level: FeatureLevel,
-    /// The replicator drops no operation, and restores no snapshot that would leave a gap.
-    pub retain_all: bool,
+    /// The cap in its flags. Without one, it drops no operation, and restores no snapshot that would leave a gap.
+    pub cap: Option<RetentionCap>,
     /// The replicator must not skip operations by restoring a snapshot, as long as its node runs.
     pub executes_all: bool,
-    /// It keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
+    /// Its executor prefers the newest snapshot to the operations before it, as a new state machine does.
     pub awaits_snapshot: bool,
-    /// It has promised to keep all operations. The promise holds without `retain_all`, as long as the node has that setting.
-    pub has_promised: bool,
-    /// The feature level that a version has to support to read its directory; absent from replicators of earlier versions.
-    pub directory_level: Option<FeatureLevel>,
+    /// With `awaits_snapshot`: the log lacks this operation, which the executor needs, so only a snapshot that covers it helps.
+    pub lacking_operation: Option<OperationIndex>,
+    /// The feature level that a version has to support to read its directory.
+    pub directory_level: FeatureLevel,
 }
 
 impl ReplicatorPosition {
@@ -122,9 +123,9 @@ pub struct ReplicatorProgress {
     /// The term in which the node leads and the replicator executes, if it executes only while its node
     /// leads.
     pub leading_term: Option<Term>,
-    /// The first operation in the log, or the next if the log is empty; 0 from replicators of earlier versions.
+    /// The first operation in the log, or the next if the log is empty.
     pub first_index: OperationIndex,
-    /// The disk is full. Replicators of earlier versions never report this.
+    /// The disk is full.
     pub disk_full: bool,
     /// The earliest deadline of the state machine after `executed_index`, if it has one and that is known.
     pub wake_at: Option<UnixMicros>,
@@ -134,6 +135,8 @@ pub struct ReplicatorProgress {
     pub last_output: u64,
     /// Present once the replicator's promise to keep all operations is on its disk.
     pub history: Option<RetainedHistory>,
+    /// Expiry frees the operations up to here only once a snapshot of the state machine covers them; otherwise 0.
+    pub wanted_snapshot: OperationIndex,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
@@ -158,7 +161,7 @@ pub struct OperationResult {
     pub result: Option<Bytes>,
     /// Whether the operation was skipped instead of executed; absent if that is unknown.
     pub skipped: Option<bool>,
-    /// Absent if the operation was executed, and from replicators of earlier versions.
+    /// Absent if the operation was executed.
     pub not_executed: Option<NotExecutedReason>,
 }
 
@@ -203,6 +206,7 @@ impl FromReplicator {
                 watched: false,
                 last_output: progress.last_output,
                 history: progress.history.map(Into::into),
+                wanted_snapshot_index: progress.wanted_snapshot.0,
             }),
             Self::Executor(status) => Message::Executor(*status),
             Self::Parking(report) => Message::Parking(report.encode()),
@@ -248,7 +252,7 @@ impl FromReplicator {
     pub fn decode(response: ReplicateLogResponse) -> Result<Self, MalformedReplicationMessage> {
         Ok(
             match response.message.ok_or(MalformedReplicationMessage(
-                "the message is empty, or of a newer version",
+                "the message is empty, or of an unknown kind",
             ))? {
                 Message::Position(position) => Self::Position(ReplicatorPosition::decode(&position)),
                 Message::Progress(progress) => Self::Progress(ReplicatorProgress {
@@ -262,6 +266,7 @@ impl FromReplicator {
                     parking_version: progress.parking_version,
                     last_output: progress.last_output,
                     history: progress.history.map(Into::into),
+                    wanted_snapshot: OperationIndex(progress.wanted_snapshot_index),
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(Box::new(with_short_texts(status))),
@@ -272,7 +277,7 @@ impl FromReplicator {
                 Message::Expiry(response) => Self::Expiry(response),
                 Message::Schedules(batch) => Self::Schedules(DueScheduleBatch::decode(batch)?),
                 Message::Outputs(outputs) => Self::Outputs(StateMachineOutputBatch::decode(outputs)?),
-                Message::History(_) | Message::ArchiverCall(_) => {
+                Message::History(_) | Message::ArchiverCall(_) | Message::Volume(_) => {
                     return Err(MalformedReplicationMessage(
                         "the message is for the node's runtime, and not for its core",
                     ));
@@ -322,12 +327,12 @@ impl ReplicatorPosition {
             needs_state: self.needs_state,
             on_leader: self.on_leader,
             client_port: self.client_port.into(),
-            feature_level_max: self.feature_level.get().into(),
-            retain_all: self.retain_all,
+            cap: self.cap.map(Into::into),
             executes_all: self.executes_all,
             awaits_snapshot: self.awaits_snapshot,
-            has_promised: self.has_promised,
-            directory_feature_level: self.directory_level.map_or(0, |level| level.get().into()),
+            lacking_index: self.lacking_operation.unwrap_or_default().0,
+            base: Some(self.base.into()),
+            directory_feature_level: self.directory_level.get().into(),
         }
     }
 
@@ -342,15 +347,12 @@ impl ReplicatorPosition {
             needs_state: position.needs_state,
             on_leader: position.on_leader,
             client_port: u16::try_from(position.client_port).unwrap_or(0),
-            feature_level: FeatureLevel::new(position.feature_level_max.try_into().unwrap_or(u8::MAX))
-                .unwrap_or_default(),
-            retain_all: position.retain_all,
+            cap: position.cap.map(Into::into),
             executes_all: position.executes_all,
             awaits_snapshot: position.awaits_snapshot,
-            has_promised: position.has_promised,
-            directory_level: FeatureLevel::new(
-                position.directory_feature_level.try_into().unwrap_or(u8::MAX),
-            ),
+            lacking_operation: Some(OperationIndex(position.lacking_index)).filter(|index| index.0 > 0),
+            base: operation_position(position.base),
+            directory_level: decode_level(position.directory_feature_level),
         }
     }
 }
@@ -510,12 +512,13 @@ mod tests {
             wake_at: Some(UnixMicros(9)),
             parking_version: 3,
             last_output: 4,
+            wanted_snapshot: OperationIndex(5),
         };
         let mut messages = vec![
             FromReplicator::Position(ReplicatorPosition::default()),
             FromReplicator::Position(ReplicatorPosition {
-                has_promised: true,
-                directory_level: Some(FeatureLevel::CHUNKS),
+                base: POSITION,
+                directory_level: FeatureLevel::CHUNKS,
                 cluster_id: ClusterId::new(1),
                 member_id: MemberId::new(11),
                 first_index: OperationIndex(2),
@@ -527,8 +530,12 @@ mod tests {
                 client_port: 6001,
                 executes_all: true,
                 awaits_snapshot: true,
-                feature_level: FeatureLevel::LATEST,
-                retain_all: false,
+                lacking_operation: Some(OperationIndex(3)),
+                cap: Some(RetentionCap {
+                    operations: Some(0),
+                    age: Some(std::time::Duration::from_secs(9)),
+                    bytes: None,
+                }),
             }),
             FromReplicator::Progress(progress),
             FromReplicator::Progress(ReplicatorProgress {

@@ -7,9 +7,6 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 
 use crate::{MalformedReplicationMessage, OperationPosition};
 
-/// The protocol version of nodes of this release.
-pub const PROTOCOL_VERSION: u32 = 2;
-
 /// Identifies the node that opened the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeHandshake {
@@ -21,23 +18,11 @@ pub struct NodeHandshake {
     pub node: NodeNumber,
     /// The cluster that the node's cluster was recovered from, if it was.
     pub parent: Option<RecoverySourceCluster>,
-    /// [`PROTOCOL_VERSION`] of the node.
-    pub protocol_version: u32,
     /// With a parent: the position before the log of the node, if that is known.
     pub log_start: Option<OperationPosition>,
 }
 
 impl NodeHandshake {
-    /// Whether the node understands results and statuses of executors.
-    pub fn supports_executors(&self) -> bool {
-        self.protocol_version >= 1
-    }
-
-    /// Whether the node sends [`ToReplicator::Leading`](crate::ToReplicator::Leading).
-    pub fn sends_leadership(&self) -> bool {
-        self.protocol_version >= 2
-    }
-
     /// The message that opens the stream.
     pub fn encode(self) -> ReplicateLogRequest {
         let hello = v1::NodeHello {
@@ -45,7 +30,6 @@ impl NodeHandshake {
             member_id: self.member_id.get(),
             node: self.node,
             parent: self.parent.map(parent_to_wire),
-            protocol_version: self.protocol_version,
             log_start: self.log_start.map(Into::into),
         };
         ReplicateLogRequest {
@@ -66,7 +50,6 @@ impl NodeHandshake {
                 member_id,
                 node: hello.node,
                 parent: hello.parent.and_then(parent_from_wire),
-                protocol_version: hello.protocol_version,
                 log_start: hello.log_start.map(Into::into),
             }),
             _ => Err(MalformedReplicationMessage(
@@ -109,7 +92,6 @@ mod tests {
             member_id: MemberId::new(11).unwrap(),
             node: 1,
             parent,
-            protocol_version: PROTOCOL_VERSION,
             log_start: parent.map(|_| OperationPosition::default()),
         }
     }
@@ -123,17 +105,6 @@ mod tests {
         };
         for hello in [hello(None), hello(Some(parent))] {
             assert_eq!(NodeHandshake::decode(&hello.encode()), Ok(hello));
-        }
-    }
-
-    #[test]
-    fn protocol_version_determines_the_supported_messages() {
-        for (protocol_version, expected) in [(0, (false, false)), (1, (true, false)), (2, (true, true))] {
-            let hello = NodeHandshake {
-                protocol_version,
-                ..hello(None)
-            };
-            assert_eq!((hello.supports_executors(), hello.sends_leadership()), expected);
         }
     }
 

@@ -1,12 +1,10 @@
 //! Operations, and positions in the log.
 
-use crate::MalformedReplicationMessage;
 use bytes::{Buf, BufMut as _, Bytes, TryGetError};
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+use raftlog_application::attributes::OperationAttributes;
 use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, running_hash};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_time::UnixMicros;
 
 /// One operation of the log, committed or not yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,53 +166,6 @@ impl LogOperation {
             return self.running_hash;
         }
         running_hash(previous.running_hash, self.index, self.term, &self.data)
-    }
-}
-
-impl From<LogOperation> for v1::ReplicatedOperation {
-    fn from(operation: LogOperation) -> Self {
-        let attributes = operation.attributes.unwrap_or_default();
-        Self {
-            index: operation.index.0,
-            term: operation.term.0,
-            running_hash: operation.running_hash,
-            data: operation.data,
-            attributes_hash: attributes.hash,
-            time_micros: attributes.time.0,
-            submitter: attributes.submitter.into_bytes(),
-            envelope: attributes.envelope.into_bytes(),
-            submission_continues: attributes.continues,
-        }
-    }
-}
-
-impl TryFrom<v1::ReplicatedOperation> for LogOperation {
-    type Error = MalformedReplicationMessage;
-
-    fn try_from(operation: v1::ReplicatedOperation) -> Result<Self, MalformedReplicationMessage> {
-        let attributes = OperationAttributes {
-            envelope: EncodedSubjectAndHeaders::decode(operation.envelope)
-                .map_err(|_| MalformedReplicationMessage("an operation has an invalid subject or header"))?,
-            time: UnixMicros(operation.time_micros),
-            submitter: SubmitterIdentity::new(operation.submitter)
-                .map_err(|_| MalformedReplicationMessage("an operation has an invalid submitter"))?,
-            continues: operation.submission_continues,
-            hash: operation.attributes_hash,
-        };
-        if attributes.hash == 0 && attributes != OperationAttributes::default() {
-            return Err(MalformedReplicationMessage(
-                "an operation has attributes without their hash",
-            ));
-        }
-        Ok(Self {
-            index: OperationIndex(operation.index),
-            term: Term(operation.term),
-            running_hash: operation.running_hash,
-            data: operation.data,
-            attributes: Some(attributes).filter(|attributes| attributes.hash != 0),
-            is_erased: false,
-            expired_operations: 0,
-        })
     }
 }
 

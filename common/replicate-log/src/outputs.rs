@@ -38,8 +38,7 @@ impl StateMachineOutputBatch {
     pub(crate) fn encode(self) -> v1::EmittedOutputs {
         let (operations, packed) = self
             .operations
-            .map(SubmissionOperations::into_encoding)
-            .unwrap_or_default();
+            .map_or_default(SubmissionOperations::into_encoding);
         v1::EmittedOutputs {
             after: self.after,
             operations,
@@ -66,7 +65,10 @@ impl StateMachineOutputBatch {
 /// The operation for the output with that number. It fits into a submission.
 fn operation(number: u64, output: StateMachineOutput) -> (EncodedSubjectAndHeaders, Bytes) {
     match outputs::check(&output.subject, &output.headers, &output.data) {
-        Ok(envelope) => (envelope, output.data),
+        Ok(envelope) => (
+            outputs::identify(envelope, &output.data, &output.cause),
+            output.data,
+        ),
         Err(why) => (
             EncodedSubjectAndHeaders::new(INVALID_SUBJECT, []).expect("the subject is valid"),
             format!("output {number} is invalid: {why}").into(),
@@ -116,6 +118,30 @@ mod tests {
             let found = subjects(vec![output("", 1), invalid, output("b", 1)]);
             assert_eq!(found, ["", INVALID_SUBJECT, "b"]);
         }
+    }
+
+    #[test]
+    fn id_follows_from_cause_and_content_but_not_from_the_number() {
+        let id = |after, cause: &str, subject, bytes| {
+            let emitted = StateMachineOutput {
+                cause: cause.to_owned(),
+                ..output(subject, bytes)
+            };
+            let operations = StateMachineOutputBatch::new(after, vec![emitted]).operations;
+            let (envelope, _) = operations.unwrap().iter().next().unwrap();
+            envelope.derived_id().map(str::to_owned)
+        };
+        let first = id(1, "timer", "a", 1);
+        assert_eq!(id(9, "timer", "a", 1), first);
+        for other in [
+            id(1, "other", "a", 1),
+            id(1, "timer", "b", 1),
+            id(1, "timer", "a", 2),
+        ] {
+            assert_ne!(other, first);
+        }
+        assert!(id(1, "timer", "", OPERATION_BYTES_MAX).is_some());
+        assert_eq!(id(1, "", "a", 1), None);
     }
 
     #[test]

@@ -3,14 +3,10 @@
 use bytes::Bytes;
 use raftlog_application::entry::{self, LogEntry, Payload, Submission, packed};
 use raftlog_proto::MESSAGE_BYTES_MAX;
-use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{self, ReplicateLogRequest};
+use raftlog_proto::v1;
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::{LogOperation, MalformedReplicationMessage};
-
-/// The response header by which a replicator says that it reads `PackedFeed`.
-pub const ACCEPTS_PACKED_FEED: &str = "raftlog-packed-feed";
 
 /// Consecutive operations as a node sends them. The default has none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -18,6 +14,7 @@ pub struct PackedOperations {
     /// Term and index of the first and of the last operation. Absent exactly if `entries` is empty.
     ends: Option<[(Term, OperationIndex); 2]>,
     entries: Bytes,
+    restored_through: OperationIndex,
 }
 
 impl PackedOperations {
@@ -35,6 +32,16 @@ impl PackedOperations {
         Self {
             ends,
             entries: out.into(),
+            restored_through: OperationIndex(0),
+        }
+    }
+
+    /// Says that a restore has written the operations up to this index. Entries cannot mark tombstones, so there their content does.
+    #[must_use]
+    pub fn restored_through(self, restored_through: OperationIndex) -> Self {
+        Self {
+            restored_through,
+            ..self
         }
     }
 
@@ -45,7 +52,8 @@ impl PackedOperations {
 
     /// The operations, as a replicator gets them.
     pub fn unpack(&self) -> Vec<LogOperation> {
-        decode(self.entries.clone(), self.first()).expect("the entries of a log are valid")
+        decode(self.entries.clone(), self.first(), self.restored_through)
+            .expect("the entries of a log are valid")
     }
 
     fn first(&self) -> OperationIndex {
@@ -58,6 +66,7 @@ impl PackedOperations {
             entries: self.entries,
             commit_index: commit.0,
             traces: Vec::new(),
+            restored_through: self.restored_through.0,
         }
     }
 }
@@ -94,6 +103,7 @@ fn without_stamps(entry: &LogEntry) -> LogEntry {
 pub(crate) fn decode(
     mut entries: Bytes,
     first: OperationIndex,
+    restored_through: OperationIndex,
 ) -> Result<Vec<LogOperation>, MalformedReplicationMessage> {
     let mut operations = Vec::with_capacity(packed::count(&entries));
     let mut weight = 0;
@@ -116,23 +126,13 @@ pub(crate) fn decode(
     }
     let held = operations.iter().take_while(|operation| operation.index < first);
     operations.drain(..held.count());
-    Ok(operations)
-}
-
-/// Turns a `PackedFeed` of this node into a `Feed`, for a replicator that has not sent [`ACCEPTS_PACKED_FEED`].
-pub fn unpack_feed(request: &mut ReplicateLogRequest) {
-    if let Some(Message::PackedFeed(feed)) = &mut request.message {
-        let operations = decode(
-            std::mem::take(&mut feed.entries),
-            OperationIndex(feed.first_index),
-        );
-        let operations = operations.expect("the entries of a log are valid");
-        request.message = Some(Message::Feed(v1::Feed {
-            operations: operations.into_iter().map(Into::into).collect(),
-            commit_index: feed.commit_index,
-            traces: std::mem::take(&mut feed.traces),
-        }));
+    for restored in operations
+        .iter_mut()
+        .take_while(|it| it.index <= restored_through)
+    {
+        restored.is_erased = restored.resembles_tombstone();
     }
+    Ok(operations)
 }
 
 #[cfg(test)]
@@ -146,6 +146,7 @@ mod tests {
 
     use super::*;
     use crate::ToReplicator;
+    use crate::erasure::{TOMBSTONE_DATA, tombstone_envelope};
 
     const CLIENT_ID: &str = "a-session";
 
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn replicators_of_both_versions_get_the_same_operations_from_any_index_on() {
+    fn replicator_gets_the_operations_from_any_index_on() {
         let log = log();
         let mut all = Vec::new();
         for entry in &log {
@@ -220,12 +221,30 @@ mod tests {
                 operations: expected.to_vec(),
                 commit,
             });
-            let mut request = ToReplicator::Feed { operations, commit }.encode();
-            assert_eq!(ToReplicator::decode(request.clone()), received);
-            unpack_feed(&mut request);
-            assert!(matches!(request.message, Some(Message::Feed(_))));
+            let request = ToReplicator::Feed { operations, commit }.encode();
             assert_eq!(ToReplicator::decode(request), received);
         }
+    }
+
+    #[test]
+    fn only_restored_operations_are_tombstones_by_their_content() {
+        let single = |envelope| {
+            let operations = SubmissionOperations::new(&[(envelope, TOMBSTONE_DATA.into())]).unwrap();
+            Payload::Submission(Submission::new(
+                operations,
+                SubmitterIdentity::default(),
+                UnixMicros(5),
+            ))
+        };
+        let log = log_of([
+            Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
+            single(EncodedSubjectAndHeaders::new("a", []).unwrap()),
+            single(tombstone_envelope("a")),
+            single(tombstone_envelope("a")),
+        ]);
+        let packed = PackedOperations::new(log.iter(), OperationIndex(1)).restored_through(OperationIndex(2));
+        let are_erased: Vec<_> = packed.unpack().iter().map(|it| it.is_erased).collect();
+        assert_eq!(are_erased, [false, true, false]);
     }
 
     #[test]
@@ -243,12 +262,12 @@ mod tests {
             Bytes::from(out)
         };
         let whole = packed(&log[3]);
-        assert!(decode(whole.clone(), OperationIndex(4)).is_ok());
+        assert!(decode(whole.clone(), OperationIndex(4), OperationIndex(0)).is_ok());
         for length in 1..whole.len() {
-            assert!(decode(whole.slice(..length), OperationIndex(2)).is_err());
+            assert!(decode(whole.slice(..length), OperationIndex(2), OperationIndex(0)).is_err());
         }
-        assert!(decode(whole, OperationIndex(5)).is_err());
-        assert!(decode(packed(&log[2]), OperationIndex(1)).is_err());
+        assert!(decode(whole, OperationIndex(5), OperationIndex(0)).is_err());
+        assert!(decode(packed(&log[2]), OperationIndex(1), OperationIndex(0)).is_err());
     }
 
     #[test]
@@ -265,7 +284,7 @@ mod tests {
         let log = log_of([heaviest.clone(), heaviest]);
         let decoded = |count| {
             let packed = PackedOperations::new(log.iter().take(count), OperationIndex(1));
-            decode(packed.entries, OperationIndex(1)).map(|operations| operations.len())
+            decode(packed.entries, OperationIndex(1), OperationIndex(0)).map(|operations| operations.len())
         };
         assert_eq!(decoded(1), Ok(OPERATIONS_MAX));
         assert!(decoded(2).is_err());

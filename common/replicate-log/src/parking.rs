@@ -72,7 +72,7 @@ impl NotExecutedReason {
         ExecutionOutcome::from(self).into()
     }
 
-    /// A reason that only a later version knows is decoded as `Unknown`.
+    /// Any other number is decoded as `Unknown`.
     pub(crate) fn decode(outcome: i32) -> Self {
         let mut known = [Self::Parked, Self::Dropped, Self::Skipped].into_iter();
         known

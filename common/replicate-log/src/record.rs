@@ -10,8 +10,7 @@ use thiserror::Error;
 use crate::LogOperation;
 use crate::erasure::TOMBSTONE_DATA;
 
-/// Set in the index of a record with attributes. For versions before feature level 3, such a record does not continue the log, so they
-/// reject it.
+/// Set in the index of a record with attributes.
 const HAS_ATTRIBUTES: u64 = 1 << 63;
 /// Set in the index of a tombstone.
 const IS_TOMBSTONE: u64 = 1 << 62;

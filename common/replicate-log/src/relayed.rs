@@ -5,16 +5,13 @@
 
 /// The methods.
 pub const METHODS: [&str; 5] = ["Watch", "Read", "ReadMany", "ListSubjects", "GetLogStatus"];
-/// Precedes the name of a method if the client may read only some prefixes. The response then has no hashes. It is not metadata, because a
-/// replicator of version 0.2.0 has to reject the call instead of ignoring that.
+/// Precedes the name of a method if the client may read only some prefixes. The response then has no hashes.
 pub const LIMITED: &str = "Limited";
 /// Instead of `Read`, for one operation of such a client. The call fails unless the subject has one of the prefixes in the request.
 pub const LIMITED_READ_ONE: &str = "LimitedReadOne";
 /// Metadata of a rejection of `CallConsumers`: the filter of the consumer is not within the client's prefixes. It has a line for each
 /// subject or prefix that the rejection names.
 pub const OUTSIDE_PREFIXES: &str = "raftlog-outside-prefixes-bin";
-/// Metadata of a rejection of `CallConsumers`: the name of a feature of level 6 that may not be used now.
-pub const GATED_FEATURE: &str = "raftlog-gated-feature-bin";
 /// Metadata: the member ID of the node, in decimal. Only the replicator that is paired with it responds.
 pub const MEMBER: &str = "raftlog-relayed-by";
 /// Metadata: a number in decimal that stands for the node's client, so that clients take turns at the replicator too.
@@ -31,7 +28,7 @@ pub const PULLS_MAX: u32 = 4_096;
 pub const BEFORE_START: &str = "raftlog-before-start";
 /// Metadata of `ReplicateLog`, present if the node lacks `--allow-erasure`. Watches then need no leader, unless the log has an erasure.
 pub const REJECTS_ERASURE: &str = "raftlog-refuses-erasure";
-/// Metadata of the response to `ReplicateLog`, once for each flag of the replicator that is set and needs feature level 6.
-pub const GATED_FLAG: &str = "raftlog-gated-flag";
 /// Metadata of the response to `ReplicateLog`, in decimal digits: the size of the pool of open queues for which the replicator has room.
 pub const AFFORDABLE_POOL_SIZE: &str = "raftlog-affordable-pool-size";
+/// Metadata of the response to `ReplicateLog`, present if the replicator serves everybody in the network whatever its node's rules say.
+pub const STAYS_OPEN: &str = "raftlog-stays-open";

@@ -2,12 +2,14 @@
 //! The node appends as much of it as it can, keeps nothing, and responds at once.
 
 use raftlog_application::attributes::SubmitterIdentity;
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::entry::SubmissionOperations;
 use raftlog_proto::v1::{self, ScheduleWalkObstacle};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::MalformedReplicationMessage;
+use crate::consumers::decode_corrections;
 use crate::schedule::{ScheduleCursor, ScheduleFiring, ScheduleKey};
 
 /// Maximum number of firings in a batch.
@@ -39,6 +41,8 @@ pub struct DueScheduleBatchOutcome {
     pub time: UnixMicros,
     /// The last operation in the node's log at that time, which may be uncommitted.
     pub last_index: OperationIndex,
+    /// The corrections for due times.
+    pub corrections: ClockCorrections,
 }
 
 impl DueScheduleBatch {
@@ -107,14 +111,16 @@ impl DueScheduleBatchOutcome {
             settled: self.settled as u64,
             time_micros: self.time.0,
             last_index: self.last_index.0,
+            clock_corrections: self.corrections.encode().into(),
         }
     }
 
-    pub(crate) fn decode(response: v1::ScheduleBatchResponse) -> Self {
-        Self {
+    pub(crate) fn decode(response: &v1::ScheduleBatchResponse) -> Result<Self, MalformedReplicationMessage> {
+        Ok(Self {
             settled: usize::try_from(response.settled).unwrap_or(usize::MAX),
             time: UnixMicros(response.time_micros),
             last_index: OperationIndex(response.last_index),
-        }
+            corrections: *decode_corrections(&response.clock_corrections)?,
+        })
     }
 }

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use raftlog_proto::QUERY_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest, start};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::expiry::{ExpiryCutoffs, decode_cutoffs};
 use crate::{
     CommittedParkedOperations, ConsumersControl, CopiedOperations, ExecutorSnapshotDescriptor, LogOperation,
-    MalformedReplicationMessage, OperationPosition, PackedOperations, packed,
+    MalformedReplicationMessage, OperationPosition, PackedOperations, decode_level, packed,
 };
 
 /// A message from a node to its replicator. `O` is the form of its operations: a node sends [`PackedOperations`], and a replicator
@@ -24,8 +25,11 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
         commit: OperationIndex,
         /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
         attributes_from: OperationIndex,
-        /// A replicator that [awaits a snapshot](crate::ReplicatorPosition::awaits_snapshot) goes on waiting. Old nodes never say so.
+        /// A replicator that [awaits a snapshot](crate::ReplicatorPosition::awaits_snapshot) goes on waiting.
         snapshot_follows: bool,
+        /// The replicator is new or was emptied, and copies the operations up to here, which a snapshot covers; otherwise 0. Its executor
+        /// need not execute them.
+        new_member_after: OperationIndex,
     },
     /// The next operations, and how far they are committed.
     Feed {
@@ -36,20 +40,22 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
     },
     /// Committed operations that the node has copied from another member.
     Copied(CopiedOperations),
-    /// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
-    RejectOldArchivers,
+    /// The cluster's feature level, which [archivers](crate::archivers) have to support. No operation that the replicator knows to be
+    /// committed has a higher level. It precedes the commit index of any operation that follows a raise, and does not hold for
+    /// [copied](Self::Copied) operations that follow it.
+    FeatureLevel(FeatureLevel),
     /// Committed cutoffs. While a disk is full, they come ahead of their `$expire` operation, which may wait for the space that they free.
     Cutoffs(ExpiryCutoffs),
-    /// Feature level 5 is committed, so a replicator that keeps all operations stores them in chunks. Sent once on each stream.
+    /// Feature level 5 is committed, so the replicator stores its operations in chunks. Sent once on each stream.
     SealHistory {
-        /// The node keeps all operations. If both do, the replicator promises that; if neither does, its promise ends.
+        /// The node has `--retain-all`. The replicator promises to keep all operations if this is set, or if it has no cap.
         retain_all: bool,
     },
     /// Whether the node leads. Only sent to a replicator that executes only while its node leads.
     Leading(LeadershipUpdate),
-    /// The parked set for the next [`ToReplicator::Leading`]. Only sent to a replicator that supports feature level 3.
+    /// The parked set for the next [`ToReplicator::Leading`].
     Parking(CommittedParkedOperations),
-    /// Controls the serving of consumers. Only sent from feature level 4 on.
+    /// Controls the serving of consumers.
     Consumers(ConsumersControl),
     /// Asks for the outputs of the state machine that the leader's log lacks; the single response is
     /// [`FromReplicator::Outputs`](crate::FromReplicator::Outputs), as soon as there are any. A new request replaces an earlier request.
@@ -96,6 +102,8 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
         /// Operation index.
         index: OperationIndex,
     },
+    /// The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0.
+    StateSnapshot(OperationIndex),
 }
 
 /// Where a replicator continues.
@@ -112,8 +120,8 @@ pub enum ReplicatorStartAction {
     /// log, and the node sends the operation after it next. Otherwise the log stays, at most the executor's state is replaced, and the
     /// replicator sends its position again.
     Restore(ExecutorSnapshotDescriptor),
-    /// The replicator has no operation, and its member's history begins after this position. The node sends the following operation once
-    /// the replicator has reported the position as committed.
+    /// The history of the replicator's member begins after this position, which is above its commit index, so it drops what it has. The
+    /// node sends the following operation once the replicator has reported the position as committed.
     BeginAfter(OperationPosition),
 }
 
@@ -128,7 +136,7 @@ pub struct LeadershipUpdate {
 }
 
 impl ToReplicator<PackedOperations> {
-    /// The message for the wire. A replicator of an earlier version needs [`unpack_feed`](crate::unpack_feed) afterwards.
+    /// The message for the wire.
     pub fn encode(self) -> ReplicateLogRequest {
         let message = match self {
             Self::Start {
@@ -136,7 +144,9 @@ impl ToReplicator<PackedOperations> {
                 commit,
                 attributes_from,
                 snapshot_follows,
+                new_member_after,
             } => Message::Start(v1::Start {
+                new_member_after: new_member_after.0,
                 snapshot_follows,
                 attributes_from: attributes_from.0,
                 action: Some(action.encode()),
@@ -150,7 +160,7 @@ impl ToReplicator<PackedOperations> {
             }),
             Self::Copied(copied) => Message::Copied(copied.into()),
             Self::Cutoffs(cutoffs) => Message::Cutoffs(cutoffs.encode().into()),
-            Self::RejectOldArchivers => Message::RejectOldArchivers(true),
+            Self::FeatureLevel(level) => Message::FeatureLevel(level.get().into()),
             Self::SealHistory { retain_all } => Message::SealHistory(v1::SealHistory { retain_all }),
             Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::Consumers(control) => Message::Consumers(control.encode()),
@@ -171,6 +181,7 @@ impl ToReplicator<PackedOperations> {
                 offset,
                 data,
             }),
+            Self::StateSnapshot(index) => Message::StateSnapshot(index.0),
             Self::SnapshotKept { index } => Message::SnapshotKept(v1::SnapshotKept { index: index.0 }),
         };
         ReplicateLogRequest {
@@ -183,7 +194,7 @@ impl ToReplicator {
     /// Checks a message that came after the hello.
     pub fn decode(request: ReplicateLogRequest) -> Result<Self, MalformedReplicationMessage> {
         let message = request.message.ok_or(MalformedReplicationMessage(
-            "an empty message, or a message of a newer version",
+            "an empty message, or a message of an unknown kind",
         ))?;
         Ok(match message {
             Message::Hello(_) => {
@@ -196,13 +207,14 @@ impl ToReplicator {
                 commit: OperationIndex(start.commit_index),
                 attributes_from: OperationIndex(start.attributes_from),
                 snapshot_follows: start.snapshot_follows,
-            },
-            Message::Feed(feed) => Self::Feed {
-                operations: decode_operations(feed.operations)?,
-                commit: OperationIndex(feed.commit_index),
+                new_member_after: OperationIndex(start.new_member_after),
             },
             Message::PackedFeed(feed) => Self::Feed {
-                operations: packed::decode(feed.entries, OperationIndex(feed.first_index))?,
+                operations: packed::decode(
+                    feed.entries,
+                    OperationIndex(feed.first_index),
+                    OperationIndex(feed.restored_through),
+                )?,
                 commit: OperationIndex(feed.commit_index),
             },
             Message::Leading(leading) => Self::Leading(LeadershipUpdate {
@@ -211,7 +223,7 @@ impl ToReplicator {
             }),
             Message::Copied(copied) => Self::Copied(copied.into()),
             Message::Cutoffs(cutoffs) => Self::Cutoffs(decode_cutoffs(&cutoffs)?),
-            Message::RejectOldArchivers(_) => Self::RejectOldArchivers,
+            Message::FeatureLevel(level) => Self::FeatureLevel(decode_level(level)),
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
             Message::Parking(parking) => Self::Parking(CommittedParkedOperations::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),
@@ -237,22 +249,12 @@ impl ToReplicator {
                 offset: chunk.offset,
                 data: chunk.data,
             },
+            Message::StateSnapshot(index) => Self::StateSnapshot(OperationIndex(index)),
             Message::SnapshotKept(kept) => Self::SnapshotKept {
                 index: OperationIndex(kept.index),
             },
         })
     }
-}
-
-/// Checks the form of each operation, but no hash.
-fn decode_operations(
-    received: Vec<v1::ReplicatedOperation>,
-) -> Result<Vec<LogOperation>, MalformedReplicationMessage> {
-    let mut operations = Vec::with_capacity(received.len());
-    for operation in received {
-        operations.push(operation.try_into()?);
-    }
-    Ok(operations)
 }
 
 impl ReplicatorStartAction {
@@ -309,6 +311,7 @@ mod tests {
             commit: OperationIndex(5),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(4),
         };
         let leading = |leads| {
             ToReplicator::Leading(LeadershipUpdate {
@@ -324,6 +327,7 @@ mod tests {
                 position: POSITION,
                 size: 100,
             })),
+            ToReplicator::FeatureLevel(FeatureLevel::LATEST),
             leading(None),
             leading(Some(Term(3))),
             ToReplicator::ReadIndexResponse {
@@ -343,6 +347,7 @@ mod tests {
                 offset: 10,
                 data: "state".into(),
             },
+            ToReplicator::StateSnapshot(OperationIndex(7)),
             ToReplicator::SnapshotKept {
                 index: OperationIndex(7),
             },
@@ -361,6 +366,7 @@ mod tests {
                 commit_index: 1,
                 attributes_from: 0,
                 snapshot_follows: false,
+                new_member_after: 4,
             })
         };
         let no_position = v1::Snapshot { place: None, size: 1 };

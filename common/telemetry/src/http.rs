@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
 use hyper::server::conn::http1::Builder;
 use hyper_util::rt::TokioIo;
@@ -114,35 +114,49 @@ async fn serve_connection(
     let mut connection = TimeoutWriter::new(connection);
     connection.set_timeout(Some(WRITE_TIMEOUT));
     Builder::new()
-        .timer(timer)
+        .timer(timer.clone())
         .serve_connection(
             TokioIo::new(Box::pin(connection)),
-            TowerToHyperService::new(router),
+            timer.observe(TowerToHyperService::new(router)),
         )
         .await
 }
 
-fn router(probe: Arc<dyn HealthProbe>) -> Router {
-    Router::new()
-        .route(
+fn routes() -> [(&'static str, MethodRouter<Arc<dyn HealthProbe>>); 4] {
+    [
+        (
             "/livez",
             get(|State(probe): HealthProbeState| async move { probe_response(&probe.live()) }),
-        )
-        .route(
+        ),
+        (
             "/readyz",
             get(|State(probe): HealthProbeState| async move { probe_response(&probe.ready()) }),
-        )
-        .route(
+        ),
+        (
             "/status",
             get(|State(probe): HealthProbeState| async move { Json(probe.status()) }),
-        )
-        .route(
+        ),
+        (
             "/metrics",
             get(|State(probe): HealthProbeState, headers: HeaderMap| async move {
                 probe.gather_metrics().await;
                 metrics(&*probe, &headers)
             }),
-        )
+        ),
+    ]
+}
+
+/// The paths of every status port. They need no permission, so no response may have a subject, or the error of an executor or handler.
+pub fn paths() -> impl Iterator<Item = &'static str> {
+    routes().into_iter().map(|(path, _)| path)
+}
+
+fn router(probe: Arc<dyn HealthProbe>) -> Router {
+    let routes = routes().into_iter();
+    routes
+        .fold(Router::new(), |router, (path, handler)| {
+            router.route(path, handler)
+        })
         .with_state(probe)
 }
 

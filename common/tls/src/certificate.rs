@@ -34,6 +34,8 @@ pub struct CertificateNames {
     pub dns: Vec<String>,
     /// URIs, such as SPIFFE IDs.
     pub uris: Vec<String>,
+    /// The organizations (O) of the subject: the groups of a client.
+    pub organizations: Vec<String>,
 }
 
 impl CertificateNames {
@@ -43,8 +45,11 @@ impl CertificateNames {
         let common_names = certificate.subject().iter_common_name();
         // The last common name is the most specific.
         let common_name = common_names.filter_map(|name| name.as_str().ok()).last();
+        let organizations = certificate.subject().iter_organization();
+        let organizations = organizations.filter_map(|name| name.as_str().ok());
         let mut names = Self {
             common_name: common_name.map(str::to_owned),
+            organizations: organizations.map(str::to_owned).collect(),
             ..Self::default()
         };
         let alternatives = certificate.subject_alternative_name();
@@ -118,14 +123,18 @@ pub(crate) fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
     let names = listed.iter().flat_map(|listed| &listed.value.general_names);
     let host = |name: &GeneralName<'_>| match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),
-        GeneralName::IPAddress(octets) => {
-            let short = <[u8; 4]>::try_from(octets).map(IpAddr::from);
-            let address = short.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
-            Some(address.ok()?.to_string())
-        }
+        GeneralName::IPAddress(octets) => ip_address(octets).map(|address| address.to_string()),
         _ => None,
     };
     names.filter_map(host).collect()
+}
+
+/// The IP address in an alternative name.
+pub(crate) fn ip_address(octets: &[u8]) -> Option<IpAddr> {
+    let short = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+    short
+        .or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))
+        .ok()
 }
 
 /// The name that the certificate of the server at `host` needs. An IPv6 address may be in brackets.
@@ -202,7 +211,7 @@ pub fn sha256(bytes: &[u8]) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
-fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, TlsError> {
+pub(crate) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, TlsError> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(TlsError::NotX509)?;
     Ok(parsed)
 }

@@ -112,7 +112,7 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
     let message = match inner {
         Some(Error::InvalidCertificate(why)) => match why {
             Why::UnknownIssuer => "the server's certificate is signed by a CA that is not trusted here: \
-                give its CA (--cacert or --tls-ca)"
+                give its CA (raftctl: --cacert; servers: --tls-ca)"
                 .to_owned(),
             Why::NotValidForName | Why::NotValidForNameContext { .. } => {
                 format!(
@@ -130,7 +130,7 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
             "the server does not support TLS 1.3: enable it there".to_owned()
         }
         Some(Error::InvalidMessage(_)) => {
-            "the server answers without TLS: connect without TLS, or enable TLS there".to_owned()
+            "the server answers without TLS: connect without TLS, or give that server certificates (--tls-dir)".to_owned()
         }
         _ if error.kind() == io::ErrorKind::UnexpectedEof => {
             "the server closed the connection during the TLS handshake: it may not support TLS".to_owned()

@@ -19,7 +19,7 @@ pub(crate) const VERSION_1: &str = "has X.509 version 1 (v1), and version 3 is n
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
-    #[error("cannot read {path}: {1}", path = redacted_path(.0))]
+    #[error("cannot read {path}: {1}{advice}", path = redacted_path(.0), advice = advice_to_read(.1))]
     Unreadable(PathBuf, io::Error),
     /// A file has too many bytes.
     #[error("{0} has {1} bytes, and at most 1 MiB is read: give a PEM file")]
@@ -75,7 +75,7 @@ pub enum TlsError {
     /// Files are missing for this mode of members.
     #[error(
         "TLS for members of the cluster is set to {0}, which needs a certificate, its key and the peer CA: give --tls-cert, --tls-key and \
-         --tls-ca"
+         --tls-ca, or --tls-dir"
     )]
     IncompleteForMembers(TlsMode),
     /// Files are missing for this mode of clients.
@@ -87,6 +87,16 @@ pub enum TlsError {
     /// The library rejects the versions of TLS.
     #[error("TLS is not available: {0}")]
     Unavailable(rustls::Error),
+}
+
+/// Keys are for their owner alone, so a copy that root has made is of no use to a service.
+fn advice_to_read(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "; make the user of this process the owner of the file and its directory"
+        }
+        _ => "",
+    }
 }
 
 /// A mistake in the contents of a PEM file. Its message follows the name of the file.

@@ -37,7 +37,11 @@ impl MissingFilePolicy {
 }
 
 /// The crypto provider that all binaries use.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but AWS-LC would be a large C build for every user of the SDK"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

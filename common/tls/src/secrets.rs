@@ -59,7 +59,7 @@ pub fn redacted_value(value: &str) -> Cow<'_, str> {
         Some((_, host)) => format!("{HIDDEN}@{host}"),
         None => address.to_owned(),
     };
-    let query = query.map(|_| format!("?{HIDDEN}")).unwrap_or_default();
+    let query = query.map_or_default(|_| format!("?{HIDDEN}"));
     format!("{scheme}{address}{query}").into()
 }
 

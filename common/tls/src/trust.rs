@@ -220,6 +220,7 @@ mod tests {
             common_name: Some("ops".to_owned()),
             dns: vec!["ops.example".to_owned()],
             uris: vec!["spiffe://shop/ops".to_owned()],
+            organizations: Vec::new(),
         };
         let client = identify(&chain(&clients, CertificatePurpose::Client, now));
         assert_eq!(client, ClientCertIdentity::Client(Arc::new(names)));

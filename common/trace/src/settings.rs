@@ -28,7 +28,7 @@ impl FromStr for OtlpEndpoint {
     fn from_str(text: &str) -> Result<Self, String> {
         let is_valid = |url: &Uri| {
             let host = url.host().unwrap_or_default();
-            let port = url.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+            let port = url.port_u16().map_or_default(|port| format!(":{port}"));
             let is_only_address = url.authority().is_some_and(|all| *all == format!("{host}{port}"));
             matches!(url.scheme_str(), Some("http" | "https"))
                 && !host.is_empty()
@@ -183,7 +183,7 @@ impl OtelEnvVars<'_> {
         let invalid = || anyhow!("{name} is invalid: give names and values that HTTP allows");
         for (key, value) in self.pairs(&name)? {
             let key = HeaderName::from_str(&key).map_err(|_| invalid())?;
-            let mut value = HeaderValue::from_str(&value).map_err(|_| invalid())?;
+            let mut value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
             value.set_sensitive(true);
             headers.try_append(key, value).map_err(|_| invalid())?;
         }

@@ -259,10 +259,15 @@ async fn collector_and_client_verify_each_other() {
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(raftlog_tls::ca_certificates(&files[0]).unwrap());
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let identity = SingleCertAndKey::from(raftlog_tls::key_pair(&files[2], &files[3]).unwrap());
-    let mut config = ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build().unwrap())
+    let mut config = ServerConfig::builder_with_provider(raftlog_tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(
+            WebPkiClientVerifier::builder_with_provider(roots.into(), raftlog_tls::provider())
+                .build()
+                .unwrap(),
+        )
         .with_cert_resolver(Arc::new(identity));
     config.alpn_protocols = vec![b"h2".to_vec()];
     let (url, _) = collector(&[], Some(Arc::new(config).into())).await;

@@ -1,6 +1,6 @@
 //! The version, the commit and the kind of this build. The SDK does not depend on this crate, which changes with every commit.
 
-/// The version of the crates, the chart and the images, such as `0.2.0`.
+/// The version of the crates, the chart and the images, such as `0.5.0`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The first 12 digits of the commit that was checked out, or `unknown`. Uncommitted changes do not show.
 pub const COMMIT: &str = env!("COMMIT");

@@ -1,26 +1,32 @@
 //! The configuration of a node: its flags, checked and with defaults filled in.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use raftlog_access::{ExposureError, Protection, ServerAddress, ServerAddresses, ServerSecurity};
 use raftlog_net::address;
 use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::expiry::ExpiryRules;
+use raftlog_replicate_log::expiry::slips::SlipPolicy;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_tls::secrets::redacted_value;
-use raftlog_tls::{TlsFiles, TlsModes};
 use raftlog_trace::OtlpEndpoint;
 
-use crate::flags::{DEFAULT_REPLICATOR_URL, NodeFlags, REPLICATOR_PORT};
+use crate::flags::NodeFlags;
+use crate::peers::connect::call_interval_max;
 use raftlog_core::{ExpiryPolicy, SnapshotPolicy};
 
+/// The port of the default of `--listen`.
+const PORT: u16 = 5001;
+/// The port of the default of `--replicator`.
+const REPLICATOR_PORT: u16 = 6001;
 /// Lowest minimum election timeout: below it, scheduling delays alone would cause elections.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(20);
 /// Shortest heartbeat interval: below it, a leader would be busy with heartbeats alone.
@@ -39,6 +45,8 @@ pub(crate) struct NodeServerConfig {
     pub(crate) peer_listen: Option<SocketAddr>,
     /// Peer addresses of the initial voters, including this node; empty if the node waits to be bootstrapped or added.
     pub(crate) peers: BTreeMap<NodeNumber, String>,
+    /// How long a founder listens for the members of an earlier cluster; `None` if it ignores them, as in a demo.
+    pub(crate) formation_wait: Option<Duration>,
     /// `HOST:PORT` at which peers reach this node.
     pub(crate) peer_address: String,
     /// `HOST:PORT` at which clients reach this node.
@@ -56,19 +64,18 @@ pub(crate) struct NodeServerConfig {
     pub(crate) retain_all: Option<bool>,
     pub(crate) allow_erasure: bool,
     pub(crate) expiry: ExpiryPolicy,
+    /// Its rules replace those of `expiry`.
+    pub(crate) expire_file: Option<PathBuf>,
+    pub(crate) expiry_slips: SlipPolicy,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: FeatureLevelRange,
-    pub(crate) feature_level_delay: Duration,
     pub(crate) http_listen: SocketAddr,
     /// `None` if the HTTP API is off.
     pub(crate) http_api: Option<raftlog_http_api::HttpApiConfig>,
     pub(crate) log_format: LogFormat,
     pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
-    pub(crate) tls_files: TlsFiles,
-    pub(crate) tls_modes: TlsModes,
-    /// The file with access rules.
-    pub(crate) access: Option<PathBuf>,
+    pub(crate) security: ServerSecurity,
 }
 
 impl NodeServerConfig {
@@ -78,9 +85,8 @@ impl NodeServerConfig {
         if port == 0 {
             return String::new();
         }
-        let authority = web_address(&self.replicator).unwrap_or_default();
-        let remote = Some(host(authority)).filter(|host| !host.is_empty() && !is_loopback(host));
-        format!("{}:{port}", remote.unwrap_or_else(|| host(&self.client_address)))
+        let remote = web_address(&self.replicator).filter(|authority| !address::is_loopback(authority));
+        format!("{}:{port}", host(remote.unwrap_or(&self.client_address)))
     }
 
     /// Checks the flags; the error is one line that says how to correct them.
@@ -102,30 +108,33 @@ impl NodeServerConfig {
         }
         let (election_timeout_min, election_timeout_max) = parse_range(&flags.election_timeout)?;
         check_heartbeat(flags.heartbeat_interval, election_timeout_min)?;
-        check_replicator(&flags.replicator)?;
+        let replicator = flags.replicator.unwrap_or_else(|| {
+            let scheme = if flags.security.has_directory() {
+                "https"
+            } else {
+                "http"
+            };
+            format!(
+                "{scheme}://{}",
+                SocketAddr::new(address::loopback(), REPLICATOR_PORT)
+            )
+        });
+        check_replicator(&replicator)?;
+        let protection = flags.security.protection();
+        let given = own.or(flags.advertise.as_ref());
+        let listen = flags.listen.unwrap_or_else(|| default_listen(protection, given));
         let peer_listen = flags
             .peer_listen
-            .filter(|&listen| !address::includes(flags.listen, listen));
-        let (peer_address, client_address) = addresses(
-            own,
-            flags.advertise.as_deref(),
-            flags.listen,
-            peer_listen,
-            hostname,
-        );
-        let tls_files = TlsFiles {
-            peer_cert: flags.tls_cert,
-            peer_key: flags.tls_key,
-            peer_ca: flags.tls_ca,
-            serving_cert: flags.serving_cert,
-            serving_key: flags.serving_key,
-            client_ca: flags.client_ca,
-            for_dialing: true,
-            peer_host: (own.is_some() || flags.advertise.is_some()).then(|| host(&peer_address).to_owned()),
-            client_hosts: vec![host(&client_address).to_owned()],
-            min_version: flags.tls_min_version,
-        };
-        tls_files.check()?;
+            .filter(|&peers| !address::includes(listen, peers));
+        // The name of the host does not lead to a node on loopback.
+        let loopback = (protection == Protection::Loopback).then(|| listen.to_string());
+        let own_host = loopback.as_deref().map_or(hostname, host);
+        let advertise = flags.advertise.as_deref();
+        let (peer_address, client_address) = addresses(own, advertise, listen, peer_listen, own_host);
+        let exposed = exposed(listen, flags.listen.is_some(), peer_listen, &peers, advertise);
+        let mut security = flags.security.resolve(&exposed)?;
+        security.files.peer_host = given.map(|_| host(&peer_address).to_owned());
+        security.files.client_hosts = vec![host(&client_address).to_owned()];
         let mut http_api = raftlog_http_api::HttpApiConfig {
             cors_origins: parse_list("--cors-origin", &flags.cors_origins)?,
             hosts: parse_list("--http-api-host", &flags.http_api_hosts)?,
@@ -134,19 +143,18 @@ impl NodeServerConfig {
         http_api
             .hosts
             .extend(own_hosts.filter_map(|name| name.parse().ok()));
+        let expiry_slips = SlipPolicy::of_flag(flags.force_expire);
         Ok(Self {
             node,
-            listen: flags.listen,
+            listen,
             peer_listen,
             peer_address,
             client_address,
             is_advertised: flags.advertise.is_some(),
+            formation_wait: (!flags.throwaway_cluster)
+                .then(|| call_interval_max(election_timeout_min, election_timeout_max)),
             peers,
-            replicator: if flags.replicator == DEFAULT_REPLICATOR_URL {
-                format!("http://{}", SocketAddr::new(address::loopback(), REPLICATOR_PORT))
-            } else {
-                flags.replicator
-            },
+            replicator,
             replicator_name: flags.replicator_name.unwrap_or_else(|| format!("q4node{node}")),
             data_dir: flags
                 .data_dir
@@ -160,23 +168,30 @@ impl NodeServerConfig {
             },
             retain_all: flags.retain_all,
             allow_erasure: flags.allow_erasure.unwrap_or(false),
+            expire_file: flags.expire_file.clone(),
+            expiry_slips,
             expiry: ExpiryPolicy {
-                rules: parse_expiry_rules(&flags.expire)?,
+                rules: parse_expiry_rules(&flags.expire, expiry_slips)?,
                 grace: flags.expire_grace,
             },
             lease_reads: flags.lease_reads,
             supports: FeatureLevelRange::default(),
-            feature_level_delay: flags.feature_level_delay,
             http_listen: flags.http_listen,
             http_api: flags.http_api.then_some(http_api),
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,
-            tls_files,
-            tls_modes: TlsModes {
-                peers: flags.tls_peers,
-                clients: flags.tls_clients,
-            },
-            access: flags.access,
+            security,
+        })
+    }
+
+    /// Checks that the members in the node's data can reach it. Addresses in the flags replace theirs, and are checked already.
+    pub(crate) fn check_stored_members(&self, members: &[RaftMember]) -> Result<(), ExposureError> {
+        if !self.peers.is_empty() || self.is_advertised {
+            return Ok(());
+        }
+        members.iter().try_for_each(|member| {
+            let address = ServerAddress::new("a member in the data directory", &member.peer_address);
+            self.security.protection().check(&address)
         })
     }
 
@@ -192,6 +207,39 @@ impl NodeServerConfig {
         let has_other_port =
             self.peer_listen.is_some() && port(&listed.peer_address) != port(&self.peer_address);
         self.is_advertised && (!has_same_client_address || has_other_port)
+    }
+}
+
+/// The default of `--listen`. Loopback has many addresses, so it follows the node's `own` address in the flags.
+fn default_listen(protection: Protection, own: Option<&String>) -> SocketAddr {
+    let own = own.and_then(|own| own.parse::<SocketAddr>().ok());
+    let own = own.map(|own| own.ip().to_canonical());
+    let loopback = own.filter(|own| protection == Protection::Loopback && own.is_loopback());
+    SocketAddr::new(loopback.unwrap_or_else(|| protection.default_address()), PORT)
+}
+
+/// The addresses that decide whether a node is in the network.
+fn exposed(
+    listen: SocketAddr,
+    has_listen_flag: bool,
+    peer_listen: Option<SocketAddr>,
+    peers: &BTreeMap<NodeNumber, String>,
+    advertise: Option<&str>,
+) -> ServerAddresses {
+    let listen = ServerAddress::new("--listen", &listen);
+    let peer_listen = peer_listen.map(|address| ServerAddress::new("--peer-listen", &address));
+    let mut all = vec![listen.clone()];
+    all.extend(peer_listen.clone());
+    all.extend(
+        peers
+            .values()
+            .map(|address| ServerAddress::new("--peer", address)),
+    );
+    all.extend(advertise.map(|address| ServerAddress::new("--advertise", &address)));
+    ServerAddresses {
+        all,
+        for_members: peer_listen.or(Some(listen)),
+        has_listen_flag,
     }
 }
 
@@ -322,15 +370,12 @@ pub(crate) fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-pub(crate) fn is_loopback(host: &str) -> bool {
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
 /// The address in an URL of HTTP, with or without TLS.
 fn web_address(url: &str) -> Option<&str> {
-    url.strip_prefix("http://")
-        .or_else(|| url.strip_prefix("https://"))
+    let address = url
+        .strip_prefix("http://")
+        .or_else(|| url.strip_prefix("https://"))?;
+    Some(address.strip_suffix('/').unwrap_or(address))
 }
 
 fn check_replicator(url: &str) -> anyhow::Result<()> {
@@ -348,7 +393,7 @@ fn check_replicator(url: &str) -> anyhow::Result<()> {
         };
     }
     let authority = web_address(url).ok_or_else(bad)?;
-    check_address("--replicator", authority.strip_suffix('/').unwrap_or(authority)).map_err(|_| bad())
+    check_address("--replicator", authority).map_err(|_| bad())
 }
 
 /// The addresses at which peers and clients reach this node. With two ports, `--peer` gives the peer address and `--advertise` the
@@ -381,17 +426,16 @@ fn addresses(
 }
 
 /// Skips empty texts, which come from an empty variable or from its last line break.
-fn parse_expiry_rules(texts: &[String]) -> anyhow::Result<ExpiryRules> {
+pub(crate) fn parse_expiry_rules(texts: &[String], slips: SlipPolicy) -> anyhow::Result<ExpiryRules> {
+    let texts = || texts.iter().filter(|text| !text.is_empty());
     let parse = |text: &String| {
         text.parse()
             .map_err(|why| anyhow!("--expire {text:?} is invalid: {why}"))
     };
-    let rules = texts
-        .iter()
-        .filter(|text| !text.is_empty())
-        .map(parse)
-        .collect::<anyhow::Result<_>>()?;
-    ExpiryRules::new(rules).map_err(|why| anyhow!("--expire is invalid: {why}"))
+    let rules = texts().map(parse).collect::<anyhow::Result<_>>()?;
+    let rules = ExpiryRules::new(rules).map_err(|why| anyhow!("--expire is invalid: {why}"))?;
+    slips.check_rules(texts()).map_err(|why| anyhow!(why))?;
+    Ok(rules)
 }
 
 #[cfg(test)]
@@ -402,6 +446,10 @@ mod tests {
     use super::*;
 
     fn config(flags: &str) -> Result<NodeServerConfig, String> {
+        exactly(&format!("--insecure {flags}"))
+    }
+
+    fn exactly(flags: &str) -> Result<NodeServerConfig, String> {
         let arguments = std::iter::once("raft-node").chain(flags.split_whitespace());
         let flags = NodeFlags::try_parse_from(arguments).map_err(|error| error.to_string())?;
         NodeServerConfig::from_flags(flags, "demo-2").map_err(|error| error.to_string())
@@ -428,6 +476,54 @@ mod tests {
         assert!(config.lease_reads);
         assert_eq!(config.log_format, LogFormat::Plain);
         assert_eq!(config.peer_listen, None);
+    }
+
+    #[test]
+    fn node_without_certificates_or_insecure_stays_on_loopback() {
+        for (flags, listen, peer_address) in [
+            ("", "127.0.0.1:5001", "127.0.0.1:5001"),
+            ("--peer 1=localhost:5001", "127.0.0.1:5001", "localhost:5001"),
+            ("--peer 1=[::1]:5001", "[::1]:5001", "[::1]:5001"),
+            ("--advertise 127.0.0.2:5001", "127.0.0.2:5001", "127.0.0.2:5001"),
+            ("--listen [::1]:7", "[::1]:7", "[::1]:7"),
+            ("--tls-dir d", "[::]:5001", "demo-2:5001"),
+        ] {
+            let config = exactly(&format!("--id 1 {flags}")).unwrap();
+            assert_eq!(
+                (config.listen.to_string(), config.peer_address),
+                (listen.into(), peer_address.into())
+            );
+        }
+        for flags in [
+            "--listen [::]:5001",
+            "--peer-listen 0.0.0.0:5002",
+            "--peer 1=127.0.0.1:5001,2=b:5001",
+            "--advertise 10.0.0.1:5001",
+        ] {
+            let error = exactly(&format!("--id 1 --access rules {flags}")).unwrap_err();
+            let (flag, _) = flags.split_once(' ').unwrap();
+            assert!(error.starts_with(&format!("{flag} has ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn member_of_a_cluster_in_the_network_does_not_fall_back_to_loopback() {
+        let members = [RaftMember {
+            id: MemberId::new(1).unwrap(),
+            node: 2,
+            peer_address: "10.0.0.2:5001".to_owned(),
+            client_address: "10.0.0.2:5001".to_owned(),
+            voter: true,
+        }];
+        for (flags, starts) in [
+            ("", false),
+            ("--insecure", true),
+            ("--tls-dir d", true),
+            ("--peer 1=localhost:1", true),
+        ] {
+            let config = exactly(&format!("--id 1 {flags}")).unwrap();
+            assert_eq!(config.check_stored_members(&members).is_ok(), starts, "{flags}");
+        }
     }
 
     #[test]

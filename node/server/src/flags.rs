@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Parser, Subcommand};
+use raftlog_access::NodeSecurityFlags;
 use raftlog_core::SnapshotPolicy;
 use raftlog_process::hostname::NodeNumberFlags;
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_tls::{TlsMode, TlsVersion};
 use raftlog_trace::OtlpEndpoint;
-
-/// The default of `--replicator`.
-pub(crate) const DEFAULT_REPLICATOR_URL: &str = "http://127.0.0.1:6001";
-/// The port in [`DEFAULT_REPLICATOR_URL`].
-pub(crate) const REPLICATOR_PORT: u16 = 6001;
 
 /// One Raft server: replicates operations to its peers and passes committed operations to its replicator.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-node", version = raftlog_version::WITH_COMMIT)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct NodeFlags {
     #[command(flatten)]
     pub(crate) number: NodeNumberFlags,
 
-    /// Address to serve clients on
-    #[arg(long, env = "RAFT_LISTEN", value_name = "ADDR", default_value = "[::]:5001")]
-    pub(crate) listen: SocketAddr,
+    #[arg(
+        long,
+        env = "RAFT_LISTEN",
+        value_name = "ADDR",
+        help = "Address to serve clients on [default: [::]:5001 with certificates or --insecure, otherwise port 5001 of loopback]"
+    )]
+    pub(crate) listen: Option<SocketAddr>,
 
     /// The initial voters, including this node; repeated or comma-separated. Without this flag the node waits until it is
     /// bootstrapped or added to a cluster. Later, these are the addresses at which the nodes may be found if they have moved
@@ -52,10 +52,9 @@ pub(crate) struct NodeFlags {
         long,
         env = "RAFT_REPLICATOR",
         value_name = "URL",
-        default_value = DEFAULT_REPLICATOR_URL,
-        help = "This node's replicator: http://HOST:PORT, https://HOST:PORT or unix:///PATH"
+        help = "This node's replicator: http://HOST:PORT, https://HOST:PORT or unix:///PATH [default: http://127.0.0.1:6001, and https:// with --tls-dir]"
     )]
-    pub(crate) replicator: String,
+    pub(crate) replicator: Option<String>,
 
     /// Name of the replicator in log lines [default: q4nodeN for --id N]
     #[arg(long, env = "RAFT_REPLICATOR_NAME", value_name = "NAME")]
@@ -79,8 +78,8 @@ pub(crate) struct NodeFlags {
           value_parser = quantity::duration)]
     pub(crate) heartbeat_interval: Duration,
 
-    /// Take a snapshot after this many committed entries or operations, and drop the entries before the previous snapshot unless
-    /// --retain-all is set; 0: take no snapshots. With the default value, also wait until they take four times the last snapshot's size
+    /// Take a snapshot after this many committed entries or operations, and compact the log up to the previous snapshot;
+    /// 0: take no snapshots. With the default value, also wait until they take four times the last snapshot's size
     #[arg(
         long,
         env = "RAFT_SNAPSHOT_EVERY_OPERATIONS",
@@ -94,21 +93,21 @@ pub(crate) struct NodeFlags {
     #[arg(long, env = "RAFT_SNAPSHOT_EVERY_BYTES", value_name = "BYTES", value_parser = parse_snapshot_bytes)]
     pub(crate) snapshot_every_bytes: Option<u64>,
 
-    /// Keep every entry on disk, and give new members the whole history instead of a snapshot. Set it on all nodes and replicators. The
-    /// data directory remembers it until --retain-all=false
+    /// Keep every operation even if the replicator has a cap, and never give up operations that no other member sends. Without it, the
+    /// node follows its replicator, which keeps everything by default. The data directory remembers it until --retain-all=false
     #[arg(long, env = "RAFT_RETAIN_ALL", value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) retain_all: Option<bool>,
 
-    /// Let clients erase operations with 'raftctl erase'. Set it on all nodes. It needs --retain-all and the executor none, and with access
-    /// rules the permission erase
+    /// Let clients erase operations with 'raftctl erase'. Set it on all nodes. No replicator may have a cap, or the executor http,
+    /// exec or state-machine. With access rules, it needs the permission erase
     #[arg(long, env = "RAFT_ALLOW_ERASURE", value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) allow_erasure: Option<bool>,
 
     /// Remove the operations of a prefix at this age, unless a consumer has yet to handle them, as in jobs/=7d. With a second age, as in
     /// metrics/=1d..2d, wait for consumers no longer than that. Repeat it for up to 64 prefixes; the variable has a rule on each line. Set it
-    /// on all nodes, because the leader's rules apply. It needs --retain-all and the executor none
+    /// on all nodes, because the leader's rules apply. No replicator may have a cap
     #[arg(
         long,
         env = "RAFT_EXPIRE",
@@ -116,6 +115,20 @@ pub(crate) struct NodeFlags {
         value_delimiter = '\n'
     )]
     pub(crate) expire: Vec<String>,
+
+    /// Take the rules of --expire from this file, one on each line. A change applies within a second, without a restart. While the file
+    /// is missing or invalid, nothing expires
+    #[arg(
+        long,
+        env = "RAFT_EXPIRE_FILE",
+        value_name = "FILE",
+        conflicts_with = "expire"
+    )]
+    pub(crate) expire_file: Option<PathBuf>,
+
+    /// Accept rules of expiry that are probably slips: a prefix that ends inside a name, or an age with the unit m
+    #[arg(long, env = "RAFT_FORCE_EXPIRE", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) force_expire: bool,
 
     /// Let nothing expire for this long after a rule is new or shorter, after this node has started, and after the time of the log has
     /// jumped. The leader's value counts
@@ -128,11 +141,14 @@ pub(crate) struct NodeFlags {
           action = clap::ArgAction::Set)]
     pub(crate) lease_reads: bool,
 
-    /// After an upgrade, raise the feature level once all members and their replicators have supported the higher level for this long.
-    /// Until then, the upgrade can be undone. The leader's value counts
-    #[arg(long, env = "RAFT_FEATURE_LEVEL_DELAY", value_name = "DURATION", default_value = "10m",
-          value_parser = quantity::duration)]
-    pub(crate) feature_level_delay: Duration,
+    /// Has no effect, because the feature level rises only on command. Command lines for version 0.5.0 may have it
+    #[arg(long = "feature-level-delay", value_name = "DURATION", hide = true, value_parser = quantity::duration)]
+    _feature_level_delay: Option<Duration>,
+
+    /// For demos and tests only: form a cluster at once, and ignore the calls of an earlier cluster
+    #[arg(long, env = "RAFT_THROWAWAY_CLUSTER", hide = true, value_name = "true|false", default_value_t = false,
+          action = clap::ArgAction::Set)]
+    pub(crate) throwaway_cluster: bool,
 
     /// Address to serve /livez, /readyz, /metrics and /status on
     #[arg(
@@ -175,57 +191,9 @@ pub(crate) struct NodeFlags {
     #[arg(long, value_name = "URL")]
     pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
 
-    /// Certificate of this node for other nodes, with its chain (PEM)
-    #[arg(long, env = "RAFT_TLS_CERT", value_name = "FILE")]
-    pub(crate) tls_cert: Option<PathBuf>,
-
-    /// Key of --tls-cert (PEM)
-    #[arg(long, env = "RAFT_TLS_KEY", hide_env_values = true, value_name = "FILE")]
-    pub(crate) tls_key: Option<PathBuf>,
-
-    /// Peer CA: the CA that signs only the certificates of this cluster's nodes and of its operator (PEM)
-    #[arg(long, env = "RAFT_TLS_CA", value_name = "FILE")]
-    pub(crate) tls_ca: Option<PathBuf>,
-
-    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or that of a CA which they name
-    /// [default: that of --tls-cert]
-    #[arg(long, env = "RAFT_SERVING_CERT", value_name = "FILE", value_delimiter = ',')]
-    pub(crate) serving_cert: Vec<PathBuf>,
-
-    /// Key of each --serving-cert
-    #[arg(
-        long,
-        env = "RAFT_SERVING_KEY",
-        hide_env_values = true,
-        value_name = "FILE",
-        value_delimiter = ','
-    )]
-    pub(crate) serving_key: Vec<PathBuf>,
-
-    /// CA of the certificates by which clients show their identity
-    #[arg(long, env = "RAFT_CLIENT_CA", value_name = "FILE")]
-    pub(crate) client_ca: Option<PathBuf>,
-
-    /// TLS between nodes
-    #[arg(long, env = "RAFT_TLS_PEERS", value_name = "MODE", default_value_t)]
-    pub(crate) tls_peers: TlsMode,
-
-    /// TLS for clients
-    #[arg(long, env = "RAFT_TLS_CLIENTS", value_name = "MODE", default_value_t)]
-    pub(crate) tls_clients: TlsMode,
-
-    /// Oldest version of TLS that clients may use; 1.2 is for proxies such as Envoy. Members always use 1.3
-    #[arg(
-        long,
-        env = "RAFT_TLS_MIN_VERSION",
-        value_name = "VERSION",
-        default_value = "1.3"
-    )]
-    pub(crate) tls_min_version: TlsVersion,
-
-    /// Access rules (YAML); without them every client may do everything
-    #[arg(long, env = "RAFT_ACCESS", value_name = "FILE")]
-    pub(crate) access: Option<PathBuf>,
+    /// Settings of TLS and access
+    #[command(flatten)]
+    pub(crate) security: NodeSecurityFlags,
 
     #[command(subcommand)]
     pub(crate) command: Option<NodeSubcommand>,

@@ -170,7 +170,6 @@ pub fn append(first_id: RequestId, bytes: Bytes) -> Option<ProposalBatch> {
         .zip(first_id..)
         .map(|(proposal, id)| Proposal { id, ..proposal });
     Some(ProposalBatch {
-        needs_attributes: true,
         ..ProposalBatch::of(proposals)
     })
 }

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::driver::leader_commit::SharedCommitIndex;
+use crate::forecast::VolumeForecaster;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::pool_capacity::QueuePoolCapacity;
 use crate::telemetry::timings::NodeLatencyStats;
@@ -38,7 +39,7 @@ pub(crate) const PLACEHOLDER_ID: RequestId = 0;
 pub(crate) type RaftResponseSender<T> = mpsc::WeakSender<Result<T, tonic::Status>>;
 
 /// The responses to the proposals of a request, in their order.
-pub(crate) type ProposalResults = SmallVec<[Result<CommittedProposal, ProposalRejection>; 1]>;
+pub(crate) type ProposalResults = SmallVec<Result<CommittedProposal, ProposalRejection>, 1>;
 
 /// The results of consecutive operations of a stream.
 #[derive(Debug)]
@@ -127,9 +128,9 @@ pub(crate) struct NodeCoreHandle {
     published: watch::Receiver<Arc<NodeCoreStatus>>,
     leader_commit: SharedCommitIndex,
     volume: VolumeMonitor,
+    forecaster: VolumeForecaster,
     timings: NodeLatencyStats,
     pool_capacity: QueuePoolCapacity,
-    gated_replicator_flags: watch::Sender<Vec<String>>,
 }
 
 impl NodeCoreHandle {
@@ -144,9 +145,9 @@ impl NodeCoreHandle {
             published,
             leader_commit: SharedCommitIndex::default(),
             volume,
+            forecaster: VolumeForecaster::default(),
             timings: NodeLatencyStats::default(),
             pool_capacity: QueuePoolCapacity::new(pool_size),
-            gated_replicator_flags: watch::Sender::default(),
         }
     }
 
@@ -154,13 +155,12 @@ impl NodeCoreHandle {
         &self.pool_capacity
     }
 
-    pub(crate) fn timings(&self) -> &NodeLatencyStats {
-        &self.timings
+    pub(crate) fn forecaster(&self) -> &VolumeForecaster {
+        &self.forecaster
     }
 
-    /// The flags of the replicator that need feature level 6, as of its last connection.
-    pub(crate) fn gated_replicator_flags(&self) -> &watch::Sender<Vec<String>> {
-        &self.gated_replicator_flags
+    pub(crate) fn timings(&self) -> &NodeLatencyStats {
+        &self.timings
     }
 
     pub(crate) fn leader_commit(&self) -> &SharedCommitIndex {

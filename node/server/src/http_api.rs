@@ -5,14 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftlog_access::{AuthorizedReadScope, CallerIdentity};
 use raftlog_http_api::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::{self, StreamSlot};
 use raftlog_proto::v1::{consumer_answer, consumer_call};
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_trace::{Kind, Span, TraceContext};
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -22,7 +20,7 @@ use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::erasures::ErasureService;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::origin::RequestCallerInfo;
-use crate::grpc::submit::append::fail;
+use crate::grpc::traced;
 use crate::relay::LogReadRelay;
 use crate::telemetry::probe::NodeMonitoringEndpoints;
 
@@ -51,7 +49,7 @@ impl HttpApiBackend for NodeHttpBackend {
             (None, _) => {}
             (Some(span), Ok(outcome)) if outcome.error_reason.is_empty() => span.succeed(),
             (Some(span), Ok(outcome)) => span.fail(&outcome.error_reason),
-            (Some(span), Err(status)) => span.fail(status.message()),
+            (Some(span), Err(status)) => traced::fail(span, status),
         }
         appended
     }
@@ -75,7 +73,7 @@ impl HttpApiBackend for NodeHttpBackend {
         match (span, &answer) {
             (None, _) => {}
             (Some(span), Ok(_)) => span.succeed(),
-            (Some(span), Err(status)) => span.fail(status.message()),
+            (Some(span), Err(status)) => traced::fail(span, status),
         }
         answer
     }
@@ -167,9 +165,6 @@ impl NodeHttpBackend {
         let service = &self.operations;
         service.log("Append");
         let origin = self.origin(client, timeout)?;
-        let lacks_level = service.core.published().feature_level < Some(FeatureLevel::ATTRIBUTES);
-        let fallback = plain(&submission).filter(|_| lacks_level);
-        let fallback = fallback.map(|data| (data.clone(), Instant::now() + timeout));
         let append = v1::AppendRequest {
             submissions: vec![submission],
             wait_for: wait_for.into(),
@@ -179,50 +174,8 @@ impl NodeHttpBackend {
             Ok(mut response) => return response.outcomes.pop().ok_or_else(no_outcome),
             Err(status) => status,
         };
-        if let Some((data, deadline)) = fallback
-            && error::reason_of(&status).as_deref() == Some(reason::FEATURE_UNAVAILABLE)
-        {
-            return Box::pin(self.submit_plain(client, data, wait_for, deadline)).await;
-        }
         service.metrics.rejected(&status);
         Err(status)
-    }
-
-    /// Submits an operation in the form that every feature level supports.
-    async fn submit_plain(
-        &self,
-        client: HttpCaller<'_>,
-        operation: Bytes,
-        wait_for: v1::WaitFor,
-        deadline: Instant,
-    ) -> Result<v1::SubmissionOutcome, Status> {
-        let message = v1::SubmitClientRequestRequest {
-            operation,
-            wait_for: wait_for.into(),
-            ..Default::default()
-        };
-        let mut request = request(message, client);
-        request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-        let mut outcome = v1::SubmissionOutcome::default();
-        match self.operations.unary(request).await {
-            Ok(response) => {
-                let response = response.into_inner();
-                outcome.first_index = response.index;
-                outcome.results.push(v1::ExecutionResult {
-                    result: response.result,
-                    result_available: response.result_available,
-                    skipped: response.skipped,
-                });
-            }
-            Err(status) => {
-                let Some(index) = error::committed_index_of(&status) else {
-                    return Err(status);
-                };
-                outcome.first_index = index;
-                fail(&mut outcome, &status);
-            }
-        }
-        Ok(outcome)
     }
 }
 
@@ -236,18 +189,6 @@ fn request<T>(message: T, client: HttpCaller<'_>) -> Request<T> {
         request.extensions_mut().insert(Arc::clone(limits));
     }
     request
-}
-
-/// The data of a submission that needs nothing of feature level 3.
-fn plain(submission: &v1::AppendSubmission) -> Option<&Bytes> {
-    let [operation] = &submission.operations[..] else {
-        return None;
-    };
-    let is_plain = operation.subject.is_empty()
-        && operation.headers.is_empty()
-        && submission.conditions.is_empty()
-        && submission.idempotency_key.is_empty();
-    is_plain.then_some(&operation.data)
 }
 
 fn no_outcome() -> Status {

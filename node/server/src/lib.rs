@@ -12,6 +12,8 @@
 //! - `http2` has the connections on which calls arrive.
 //! - `relay` serves reads from the replicator, and `http_api` gives the same services to the HTTP API.
 //! - `pool_capacity` collects how many open queues the members have room for.
+//! - `expiry_file` follows the rules in `--expire-file`.
+//! - `forecast` estimates when the volumes of the member are full.
 //! - `wire` converts between protobuf messages and the types of the core.
 //! - `telemetry` has log lines, metrics, readiness and `/status`.
 
@@ -19,7 +21,9 @@ mod clone_guard;
 mod config;
 pub mod confirm;
 mod driver;
+mod expiry_file;
 mod flags;
+mod forecast;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod grpc;
@@ -42,6 +46,7 @@ use std::process::ExitCode;
 
 use anyhow::anyhow;
 use clap::{CommandFactory as _, Parser as _};
+use raftlog_access::ExposureError;
 pub use raftlog_http_api::WebOrigin;
 use raftlog_process::exit;
 use raftlog_process::hostname;
@@ -89,6 +94,7 @@ pub fn main_of_version(
     };
     match start(NodeServerConfig { supports, ..config }) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(why) if why.is::<ExposureError>() => exit::usage(PROGRAM, &why.to_string()),
         // The sources of the error are left out, because the text of each error already has its cause.
         Err(why) => exit::failed(PROGRAM, &why.to_string()),
     }
@@ -105,6 +111,10 @@ pub fn embedded(
     Box::pin(async move {
         let flags = raftlog_process::embedded::flags::<NodeFlags>(flags)?;
         let config = NodeServerConfig::from_flags(flags, &hostname::hostname())?;
+        let config = NodeServerConfig {
+            formation_wait: None,
+            ..config
+        };
         run::run_embedded(config, clients, logging, stop).await
     })
 }

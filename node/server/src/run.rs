@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
-use raftlog_access::{AccessControlFilePaths, AccessGuard};
+use raftlog_access::AccessGuard;
 use raftlog_http_api::HttpApi;
 use raftlog_net::listener;
-use raftlog_net::listener::{BoundedListener, ConnectionLimiter};
+use raftlog_net::listener::{BoundedListener, ConnectionLimiter, PortSockets};
 use raftlog_process::clock;
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
@@ -57,7 +57,6 @@ use crate::http_api::NodeHttpBackend;
 use crate::lifecycle::ShutdownTokens;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::announce::AddressAnnouncer;
-use crate::peers::archiver_reports;
 use crate::peers::connect::PeerDialer;
 use crate::peers::dns_refresh;
 use crate::peers::outbox::PeerOutbox;
@@ -80,7 +79,7 @@ use raftlog_core::{HANDOVER_WAIT_MAX, LeaderTransferError, NodeConfig, NodeCore,
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
-/// How long the clients of a new cluster wait for its replicators, so that its first operation has the highest feature level.
+/// How long the leader of a new cluster waits for all members and their replicators before it serves.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 /// How long a stopping node still forwards requests: clients and load balancers need time to notice.
 const FORWARDING_AFTER_SIGNAL: Duration = Duration::from_secs(2);
@@ -108,10 +107,18 @@ pub(crate) async fn run(config: NodeServerConfig, logging: &LoggingHandle) -> an
         _ = signals.next() => return Ok(()),
     };
     // A previous process that is still stopping releases its ports before it releases the data directory.
-    let listeners = bind(&config, &security, http::bind("--listen", config.listen)?)?;
+    let mut clients = PortSockets::from(http::bind("--listen", config.listen)?);
+    if config.security.listens_on_localhost() {
+        clients = clients.with_localhost()?;
+    }
+    let listeners = bind(&config, &security, clients)?;
+    let warnings = guard.warnings();
     let mut running = start(&config, guard, security, node, disk, listeners, logging)?;
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
         tracing::warn!("{notice}");
+    }
+    for warning in warnings {
+        tracing::warn!("Node {} {warning}", config.node);
     }
     let stopped = tokio::select! {
         signal = signals.next() => Ok(signal),
@@ -142,7 +149,7 @@ pub(crate) async fn run_embedded(
     let config = Arc::new(config);
     let (security, guard) = open_guard(&config)?;
     let (node, disk) = open(Arc::clone(&config)).await?;
-    let listeners = bind(&config, &security, clients)?;
+    let listeners = bind(&config, &security, clients.into())?;
     let mut running = start(&config, guard, security, node, disk, listeners, logging)?;
     let result = tokio::select! {
         _ = stop => Ok(()),
@@ -157,20 +164,14 @@ pub(crate) async fn run_embedded(
 
 /// Reads certificates and access rules.
 fn open_guard(config: &NodeServerConfig) -> anyhow::Result<(TlsReloader, AccessGuard)> {
-    let security = TlsReloader::new(config.tls_files.clone(), config.tls_modes);
-    let access = AccessControlFilePaths {
-        rules: config.access.clone(),
-        token_keys: config.data_dir.join(TOKEN_KEYS),
-        for_member: true,
-    };
-    let guard = AccessGuard::open(security.clone(), access)?;
-    Ok((security, guard))
+    let guard = AccessGuard::open(config.security.clone(), config.data_dir.join(TOKEN_KEYS))?;
+    Ok((guard.shared_security(), guard))
 }
 
 fn bind(
     config: &NodeServerConfig,
     security: &TlsReloader,
-    clients: TcpListener,
+    clients: PortSockets,
 ) -> anyhow::Result<NodeListeners> {
     let connections = ConnectionLimiter::new(listener::connections_max(listener::raise_descriptor_limit()));
     let clients = connections.bound_with_reserve("clients", clients);
@@ -197,14 +198,19 @@ fn bind(
     })
 }
 
-/// Opens the node, unless its data are a copy.
+/// Opens the node, unless its data are a copy or a second cluster, or its cluster could not reach it.
 async fn open_unless_cloned(
     config: &Arc<NodeServerConfig>,
     security: &TlsReloader,
 ) -> anyhow::Result<(NodeCore, FileSystemDiskBackend)> {
-    let (node, mut disk) = open(Arc::clone(config)).await?;
+    let (mut node, mut disk) = open(Arc::clone(config)).await?;
+    if let Some(why) = node.recall_caller(&mut disk, clock::now())? {
+        return Err(anyhow!(why));
+    }
     let dialer = PeerDialer::new(security.clone());
-    clone_guard::reject_cloned_data(config, &node.status(clock::now()), &mut disk, &dialer).await?;
+    let opened = node.status(clock::now());
+    config.check_stored_members(opened.configuration.members())?;
+    clone_guard::reject_cloned_data(config, &opened, &mut disk, &dialer).await?;
     Ok((node, disk))
 }
 
@@ -217,6 +223,7 @@ async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileSy
             client_address: config.client_address.clone(),
             initial_peers: config.peers.clone(),
             was_removed: false,
+            formation_wait: config.formation_wait.unwrap_or_default(),
             election_timeout_min: config.election_timeout_min,
             election_timeout_max: config.election_timeout_max,
             heartbeat_interval: config.heartbeat_interval,
@@ -224,9 +231,8 @@ async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileSy
             lease_reads: config.lease_reads,
             limits: NodeLimits::default(),
             supports: config.supports,
-            feature_level_delay: config.feature_level_delay,
             bootstrap_wait: BOOTSTRAP_WAIT,
-            expiry: config.expiry.clone(),
+            expiry: crate::expiry_file::initial_policy(&config),
             retain_all: false,
         };
         open_directory(&config.data_dir, &node_config, config.retain_all)
@@ -418,10 +424,8 @@ fn start(
             Arc::clone(&shared.divergence_checker).run(DivergenceVerdictFile::in_directory(&config.data_dir)),
         ),
         tokio::spawn(announcer(&shared).run()),
-        tokio::spawn(archiver_reports::run(
-            shared.core.clone(),
-            shared.addresses.dialer.clone(),
-        )),
+        tokio::spawn(crate::forecast::run(shared.core.clone())),
+        tokio::spawn(crate::expiry_file::run(Arc::clone(config), shared.core.clone())),
         tokio::spawn(member_cutoffs::run(
             shared.core.clone(),
             Arc::clone(&shared.history),
@@ -558,7 +562,7 @@ fn services(
         LeaderForwarder::new(
             core.clone(),
             leader.clone(),
-            Arc::clone(&addresses),
+            addresses.dialer.clone(),
             guard.clone(),
             timeout,
         )
@@ -612,6 +616,7 @@ fn services(
     };
     let erasures = ErasureService::new(operations.clone(), Arc::clone(&history));
     let raft = RaftService {
+        heeds_other_clusters: operations.config.formation_wait.is_some(),
         core,
         addresses,
         metrics,
@@ -652,6 +657,7 @@ fn replicator_link(
         config,
         core,
         dialer: addresses.dialer.clone(),
+        guard: shared.guard.clone(),
         metrics,
         request_logs,
         executed,

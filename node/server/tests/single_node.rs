@@ -72,6 +72,7 @@ fn command(directory: &Path, client_port: u16, http_port: u16) -> Command {
             "--replicator",
             &format!("http://127.0.0.1:{}", port::reserve()),
         ])
+        .arg("--throwaway-cluster=true")
         .arg("--data-dir")
         .arg(directory)
         .stdin(Stdio::null())

@@ -9,7 +9,6 @@ use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose, PemCertAndKey, V
 use raftlog_tls::secrets::pem_problem;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -53,7 +52,7 @@ impl CertificateWithKey {
         let key = PrivateKeyDer::from_pem_slice(self.pair.key.as_bytes())
             .map_err(|error| anyhow!(pem_problem(&error)))?;
         let chain = vec![der(&self.pair.certificate)?];
-        let certified = CertifiedKey::from_der(chain, key, &ring::default_provider());
+        let certified = CertifiedKey::from_der(chain, key, &raftlog_tls::provider());
         certified.map_err(anyhow::Error::msg)
     }
 
@@ -103,7 +102,7 @@ impl CertificateWithKey {
             roots.add(der(ca).ok()?).ok()?;
             let own = der(&self.pair.certificate).ok()?;
             let own = ParsedCertificate::try_from(&own).ok()?;
-            let algorithms = ring::default_provider().signature_verification_algorithms.all;
+            let algorithms = raftlog_tls::provider().signature_verification_algorithms.all;
             let now = UnixTime::since_unix_epoch(since_1970(now));
             verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], now, algorithms).ok()
         };

@@ -40,14 +40,9 @@ fn step(from: TlsMode, target: TlsMode) -> TlsMode {
 /// The next mode of a cluster on its way from `current` to `target`. `is_final` is whether all pods keep their template: a pod that
 /// returned to a template without certificates could not connect by TLS.
 pub fn next(current: TlsMode, target: TlsMode, members: &[MemberTlsState], is_final: bool) -> TlsMode {
-    if current == TlsMode::Require && most_lack_tls(members) {
-        return TlsMode::Allow;
-    }
     let running = || members.iter().filter(|member| member.runs);
-    let lacks_tls =
-        |member: &MemberTlsState| member.responds && mode_of(member).is_none_or(|mode| mode == TlsMode::Off);
-    if current == TlsMode::Prefer && running().any(lacks_tls) {
-        // A node returned to a version without TLS.
+    if current == TlsMode::Prefer && running().any(|member| mode_of(member) == Some(TlsMode::Off)) {
+        // That node understands only plaintext.
         return TlsMode::Allow;
     }
     let is_confirmed =
@@ -62,14 +57,6 @@ pub fn next(current: TlsMode, target: TlsMode, members: &[MemberTlsState], is_fi
     } else {
         current
     }
-}
-
-/// Whether most nodes that respond are of a version without TLS. They ignore the mode and use plaintext, so nodes of later versions could
-/// not join them with a mode that rejects it.
-fn most_lack_tls(members: &[MemberTlsState]) -> bool {
-    let responding = || members.iter().filter(|member| member.runs && member.responds);
-    let without = responding().filter(|member| member.tls.is_none()).count();
-    without > responding().count() / 2
 }
 
 fn mode_of(member: &MemberTlsState) -> Option<TlsMode> {
@@ -95,7 +82,6 @@ mod tests {
         let member = |&node: &TestNodeTlsState| MemberTlsState {
             votes: true,
             runs: node != TestNodeTlsState::Stopped,
-            responds: matches!(node, TestNodeTlsState::Reports(_)),
             tls: match node {
                 TestNodeTlsState::Reports(peers) => Some(NodeTlsReport {
                     peers,
@@ -139,51 +125,12 @@ mod tests {
                 [on(Allow), TestNodeTlsState::Stopped, TestNodeTlsState::Stopped],
                 Allow,
             ),
-            // A node returned to an earlier version.
+            // A node runs without certificates.
             (Prefer, Require, [on(Prefer), on(Off), on(Prefer)], Allow),
             (Require, Require, [on(Require), on(Off), on(Require)], Require),
         ] {
             let next = next(current, target, &members(&modes), true);
             assert_eq!(next, expected, "{current:?} to {target:?}: {modes:?}");
-        }
-    }
-
-    #[test]
-    fn a_node_of_an_earlier_version_confirms_nothing() {
-        let mut all = members(&[TestNodeTlsState::Reports(Off); 3]);
-        all[1].tls = None;
-        assert_eq!(next(Off, Require, &all, true), Off);
-        let mut all = members(&[TestNodeTlsState::Reports(Prefer); 3]);
-        all[1].tls = None;
-        assert_eq!(
-            next(Prefer, Require, &all, true),
-            Allow,
-            "it understands plaintext only"
-        );
-    }
-
-    #[test]
-    fn nodes_without_tls_can_be_upgraded_in_every_mode() {
-        let old = None;
-        let new = Some(Require);
-        for (nodes, expected) in [
-            (vec![old, old, old], Allow),
-            (vec![old], Allow),
-            // The first pod with a later image has started already.
-            (vec![new, old, old], Allow),
-            // A single node cannot make the others accept plaintext.
-            (vec![new, new, old], Require),
-            (vec![], Require),
-        ] {
-            let mut all = members(&vec![TestNodeTlsState::Reports(Require); nodes.len()]);
-            for (member, mode) in all.iter_mut().zip(&nodes) {
-                member.tls = member.tls.take().filter(|_| mode.is_some());
-            }
-            all.extend(members(&[
-                TestNodeTlsState::Stopped,
-                TestNodeTlsState::Unresponsive,
-            ]));
-            assert_eq!(next(Require, Require, &all, true), expected, "{nodes:?}");
         }
     }
 

@@ -27,9 +27,7 @@ pub struct MemberTlsState {
     pub votes: bool,
     /// Whether its pod runs. A pod that starts later reads the latest files.
     pub runs: bool,
-    /// Whether it responds to the operator.
-    pub responds: bool,
-    /// Its report; none if it does not respond, or does not know TLS.
+    /// Its report; none if it does not respond.
     pub tls: Option<NodeTlsReport>,
 }
 
@@ -69,7 +67,6 @@ mod tests {
                 .map(|member| MemberTlsState {
                     votes: member.contains('v'),
                     runs: member.contains('r'),
-                    responds: member.contains('+'),
                     tls: member.contains('+').then(NodeTlsReport::default),
                 })
                 .collect();

@@ -4,15 +4,15 @@ use std::ops::RangeInclusive;
 
 use raftlog_proto::v1::{
     Configuration, ExecutorStatus, ExpiryStatus, HistoryState, HistoryStatus, KeptHistory, Leader, Member,
-    MemberProgress, NodeStatus, PrefixExpiry, PrefixExpiryState, ReplicatorStatus, Role,
+    MemberProgress, NodeStatus, PrefixExpiry, PrefixExpiryState, ReplicatorStatus, Role, VolumeForecast,
     membership_change::Change,
 };
 use serde_json::Value;
 
 use super::plan::step::ReconcileStep;
-use super::plan::{ClusterReconcilePlan, DesiredRaftCluster, plan};
+use super::plan::{ClusterReconcilePlan, DesiredRaftCluster, access, plan};
 use super::view::ObservedRaftCluster;
-use super::view::claim::ObservedVolumeClaim;
+use super::view::claim::{ObservedVolumeClaim, VolumeResizeError, VolumeResizeStage};
 use super::view::pod::ObservedKubePod;
 use super::view::raft::hex;
 use super::view::stateful_set::{ObservedStatefulSet, PodTemplateOrigin};
@@ -112,9 +112,11 @@ impl RaftClusterFixture {
             has_class_changed: false,
             restore: None,
             peer_tls: None,
+            access_default: None,
             pod_defaults: Some(PodDefaultsVersion::LATEST),
             feature_levels: KnownFeatureLevels::default(),
             hibernation: None,
+            certificate_expires: None,
         };
         for node in 1..=replicas {
             world.pod(node).ready = true;
@@ -161,6 +163,15 @@ impl RaftClusterFixture {
         self.cluster.metadata.generation = Some(2);
     }
 
+    /// Completes the spec as the task does. Without this, a cluster has the access that an operator of 0.5.0 gives it.
+    pub(crate) fn complete_access(&mut self) {
+        access::complete(
+            &mut self.cluster,
+            &mut self.observed,
+            self.certificates_by_default,
+        );
+    }
+
     pub(crate) fn add_stateful_set(&mut self, replicas: u32) {
         self.observed.stateful_set = Some(ObservedStatefulSet {
             uid: "set-1".into(),
@@ -201,6 +212,18 @@ impl RaftClusterFixture {
         });
     }
 
+    /// The node expects its volume to be full after this time.
+    pub(crate) fn forecast(&mut self, node: u32, seconds_left: u64) {
+        self.fill(node, 1_000, 20);
+        self.status(node, |status| {
+            status.volume = Some(VolumeForecast {
+                seconds_left: Some(seconds_left),
+                filling: true,
+                ..VolumeForecast::default()
+            });
+        });
+    }
+
     /// All PVCs request `size`, and their volumes have `capacity`.
     pub(crate) fn size_claims(&mut self, size: &str, capacity: &str) {
         for claim in self.observed.claims.values_mut() {
@@ -212,7 +235,10 @@ impl RaftClusterFixture {
     /// The storage driver reports the resize to this size as infeasible.
     pub(crate) fn fail_resize(&mut self, node: u32, size: &str) {
         self.claim(node).allocated = Some(size.into());
-        self.claim(node).resize_error = Some("ControllerResizeInfeasible".into());
+        self.claim(node).resize_error = Some(VolumeResizeError {
+            stage: VolumeResizeStage::Provider,
+            text: "ControllerResizeInfeasible".into(),
+        });
     }
 
     pub(crate) fn add_pod(&mut self, node: u32) {
@@ -452,7 +478,8 @@ impl RaftClusterFixture {
                         Change::Remove(id) => format!("remove {id}"),
                     });
                 assert_eq!(request.expected_version, 7);
-                changes.collect::<Vec<_>>().join(", ")
+                let how = if request.force { " by force" } else { "" };
+                changes.collect::<Vec<_>>().join(", ") + how
             }
             Some(other) => panic!("this is a chore: {other:?}"),
         }

@@ -7,11 +7,11 @@
 pub mod apply;
 mod ca_copies;
 mod consumer;
+pub mod consumer_registry;
 pub mod observe;
 pub mod plan;
 pub mod report;
 pub mod rollout_lock;
-pub mod running_consumers;
 pub mod supervisor;
 pub mod task;
 pub mod view;
@@ -26,13 +26,13 @@ use std::time::Instant;
 use kube::Client;
 use tokio::task::JoinSet;
 
+use self::consumer_registry::RaftConsumerRegistry;
 use self::observe::cache::KubeObjectCache;
 use self::observe::listener::{KubeWatchListener, NamespacedName};
 use self::observe::watches::KubeWatchMonitor;
 use self::report::events::KubeEventRecorder;
 use self::report::metrics::OperatorMetrics;
 use self::rollout_lock::RolloutLock;
-use self::running_consumers::RunningConsumerRegistry;
 use self::supervisor::ReconcilerSupervisor;
 use self::task::ControllerContext;
 use self::view::results::DivergenceCheckLimiter;
@@ -86,7 +86,7 @@ pub async fn run(
     let rollout_lock = RolloutLock::new(Instant::now());
     let events = KubeEventRecorder::new(client.clone());
     let comparisons = DivergenceCheckLimiter::new(metrics.comparisons.clone());
-    let running_consumers = RunningConsumerRegistry::default();
+    let consumer_registry = RaftConsumerRegistry::default();
     let mut caches = Vec::new();
     let mut of_consumers = Vec::new();
     for scope in &scopes {
@@ -106,7 +106,7 @@ pub async fn run(
             certificates_by_default: options.certificates_by_default,
             rollout_lock: rollout_lock.clone(),
             comparisons: comparisons.clone(),
-            running_consumers: running_consumers.clone(),
+            consumer_registry: consumer_registry.clone(),
         };
         caches.push(Arc::clone(&shared.cache));
         of_consumers.push((shared.clone(), consumers));

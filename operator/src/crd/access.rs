@@ -3,19 +3,20 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// A cluster has to stay closed when an older CRD removes `prefixRules`. A rule cannot read `tls.clients`, which has no type in the schema,
+/// `prefixRules` need a cluster that is closed without them. A rule cannot read `tls.clients`, which has no type in the schema,
 /// so the operator checks its value.
 pub(super) const PREFIX_RULES_RESTRICT: &str = "!has(self.spec.access) || !has(self.spec.access.prefixRules) || \
      self.spec.access.prefixRules.size() == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)";
 /// Why a spec with `prefixRules` is rejected.
-pub const PREFIX_RULES_ARE_OPEN: &str = "access.prefixRules limit nobody while clients without an identity may do everything: set \
+pub const PREFIX_RULES_ARE_OPEN: &str = "access.prefixRules need a spec that says what clients without an identity may do: set \
      access.anonymous, for example to [], or tls.clients: Require";
 
 /// Permissions of clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessSpec {
-    /// Permissions of clients that do not authenticate. By default they have all but erase, and with tls.clients: Require none.
+    /// Permissions of clients that do not authenticate. By default they have none, except in a cluster that the operator has found
+    /// open: there they have all but erase until this field or tls.clients: Require is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "permissions")]
     pub anonymous: Option<Vec<PermissionSpec>>,
@@ -31,7 +32,6 @@ pub struct AccessSpec {
 }
 
 /// Permissions of one client for some subjects.
-// It has a list of its own, because an older CRD would remove a new field from a rule, and leave that rule unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PrefixAccessRuleSpec {
     /// The client.
@@ -80,11 +80,12 @@ pub struct AccessRuleSpec {
 }]))]
 // `schemars(with)` keeps the fields from being nullable.
 pub struct ClientIdentitySpec {
-    /// A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME.
+    /// A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME, or NAMESPACE/* for all of a namespace except that of
+    /// the cluster's web UI.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 317), extend("x-kubernetes-validations" = [{
-        "rule": "self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",
-        "message": "serviceAccount in access.rules must be NAMESPACE/NAME: write for example shop/checkout",
+        "rule": "self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?/([*]|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$')",
+        "message": "serviceAccount in access.rules must be NAMESPACE/NAME or NAMESPACE/*: write for example shop/checkout",
     }]))]
     pub service_account: Option<String>,
     /// The common name in the client's certificate.

@@ -62,21 +62,22 @@ pub struct ArchiveSpec {
     #[serde(default = "ArchiveSpec::snapshot_every")]
     #[x_kube(validation = Rule::new(INTERVAL).message("archive.snapshotEvery must be at most 8784h, which are 366 days"))]
     pub snapshot_every: DurationText,
-    /// The cluster can be restored as it was at any time within this period, such as 30d; m is minutes. Older objects are deleted.
+    /// The cluster can be restored as it was at any time within this period, such as 30d. Older objects are deleted.
     #[serde(default = "ArchiveSpec::keep")]
     #[schemars(length(max = 6))]
     #[x_kube(validation = Rule::new("self.matches('^[1-9][0-9]{0,4}(m|h|d)$')").message(
         "archive.keep must be a whole number of m, h or d, such as 30d"
     ))]
+    #[x_kube(validation = super::slips::age("archive.keep", "1h for an hour"))]
     pub keep: String,
-    /// How long the archive keeps the data of erased operations, so that a restore can undo a mistaken erasure; m is minutes. The default
-    /// is 7d.
+    /// How long the archive keeps the data of erased operations, so that a restore can undo a mistaken erasure. The default is 7d.
     // The schema has no default, which would restart every archiver.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 6))]
     #[x_kube(validation = Rule::new("self.matches('^(0|[1-9][0-9]{0,4})(s|m|h|d)$')").message(
         "archive.eraseAfter must be a whole number of s, m, h or d, such as 7d"
     ))]
+    #[x_kube(validation = super::slips::age("archive.eraseAfter", "360s for six minutes"))]
     pub erase_after: String,
 }
 
@@ -167,12 +168,10 @@ pub struct BootstrapArchiveSpec {
     #[schemars(with = "EraseSpec")]
     pub erase: Option<EraseSpec>,
     /// The indexes of `$erase` operations that the restore undoes. This works until archive.eraseAfter of the archived cluster has passed.
-    /// Nodes before version 0.4.0 refuse it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000), inner(range(min = 1)))]
     pub ignore_erasures: Vec<i64>,
-    /// The restore brings back expired operations, so the volumes need room for them. Correct `expire` too, or they expire again. Nodes
-    /// before version 0.5.0 refuse it.
+    /// The restore brings back expired operations, so the volumes need room for them. Correct `expire` too, or they expire again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub ignore_expiry: Option<bool>,

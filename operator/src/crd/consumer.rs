@@ -110,7 +110,7 @@ pub struct RaftConsumerSpec {
     pub start_time: Option<String>,
 
     /// No operation is delivered before its time plus this delay, such as 30m or 7d; at most 400d. Without this field, the consumer keeps
-    /// the delay that it has: 0s removes it. It needs feature level 5.
+    /// the delay that it has: 0s removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 10))]
     #[x_kube(validation = Rule::new(DELAY).message(
@@ -119,13 +119,13 @@ pub struct RaftConsumerSpec {
     pub delay: Option<String>,
 
     /// The most queues that all pods together deliver at a time. Without this field, the consumer keeps the limit that it has: 0 removes
-    /// it. It needs feature level 6.
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "i32", range(min = 0, max = 1_000_000))]
     pub max_leases: Option<i32>,
 
     /// The most operations that all pods together deliver, retries included, such as 100/s, 30/m or 1000/h. Without this field, the
-    /// consumer keeps the limit that it has: 0/s removes it. It needs feature level 6.
+    /// consumer keeps the limit that it has: 0/s removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 32))]
     #[x_kube(validation = Rule::new("self.matches('^(0|[1-9][0-9]{0,8})/[smh]$')").message(
@@ -134,7 +134,7 @@ pub struct RaftConsumerSpec {
     pub max_rate: Option<String>,
 
     /// The cluster ends a lease that has made no progress for this long, and counts a failed attempt; at most 24h. Choose more than
-    /// http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it. It needs feature level 5.
+    /// http.timeout. Without this field, the consumer keeps the limit that it has: 0s removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 10))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]{1,8}(ms|s|m)|[0-9]{1,2}h)$') && duration(self) <= duration('24h')").message(
@@ -416,15 +416,4 @@ pub struct RaftConsumerStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
-}
-
-impl RaftConsumerStatus {
-    /// The status without the fields that the CRD of 0.3.0 lacks.
-    pub fn for_older_crds(&self) -> [Self; 1] {
-        [Self {
-            scheduled: None,
-            paused: None,
-            ..self.clone()
-        }]
-    }
 }

@@ -16,16 +16,16 @@ use super::state_machine::StateMachineSpec;
     "[has(self.log), has(self.none), has(self.http), has(self.exec), has(self.stateMachine)].filter(given, given).size() == 1"
 ).message(
     "replicator.executor must name exactly one executor: keep one of log, http, exec and stateMachine, or none: {}, and remove the \
-     others (in a merge patch by null); for log, write log: {}, or leave executor out"
+     others (in a merge patch by null); for the default, leave executor out"
 ))]
 #[serde(rename_all = "camelCase")]
 // `schemars(with)` keeps the fields from being nullable.
 pub struct ExecutorSpec {
-    /// Prints each operation to the replicator's log.
+    /// Prints each operation, with all its data, to the replicator's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "StdoutExecutorSpec")]
     pub log: Option<StdoutExecutorSpec>,
-    /// Counts each operation as executed, and prints none: for an event store. Replicators of version 0.2.0 refuse to start with it.
+    /// Counts each operation as executed, and prints nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "NoopExecutorSpec")]
     pub none: Option<NoopExecutorSpec>,

@@ -24,7 +24,7 @@ pub struct ExpiryRuleSpec {
         "a prefix in expire must have 1 to 256 bytes without control characters, and may not begin with $: write for example jobs/"
     ))]
     pub prefix: String,
-    /// The age at which an operation expires, unless a consumer has yet to handle it, such as 7d; m is minutes.
+    /// The age at which an operation expires, unless a consumer has yet to handle it, such as 7d. Write minutes as seconds.
     #[schemars(length(max = 8))]
     #[x_kube(validation = Rule::new(is_age("self")).message(
         "after of a rule in expire must be a whole number of s, m, h or d, from 1s to 9999d: write for example 7d"

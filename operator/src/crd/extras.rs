@@ -6,13 +6,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the containers `node` and `replicator` that the operator makes, by variables or flags.
-pub const RESERVED_VARIABLES: [&str; 45] = [
+pub const RESERVED_VARIABLES: [&str; 46] = [
     "LOG_FORMAT",
     "POD_NAME",
     "RAFT_ADVERTISE",
     "RAFT_CORS_ORIGINS",
     "RAFT_DATA_DIR",
     "RAFT_ELECTION_TIMEOUT",
+    "RAFT_EXPIRE_FILE",
     "RAFT_HEARTBEAT_INTERVAL",
     "RAFT_HTTP_API",
     "RAFT_HTTP_API_HOSTS",

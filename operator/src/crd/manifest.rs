@@ -24,6 +24,7 @@ pub fn fields<K: CustomResourceExt>() -> Value {
 fn definition<K: CustomResourceExt>() -> Value {
     let mut crd = json!(K::crd());
     complete(&mut crd);
+    make_spec_optional(&mut crd);
     crd
 }
 
@@ -47,6 +48,17 @@ fn complete(crd: &mut Value) {
         bounds::fill_in(&mut schema["spec"]);
         remove_defaults_of_parts(&mut schema["spec"], ParentSchemaMergeStrategy::Granular);
         schema["status"]["default"] = json!({"observedGeneration": 0});
+    }
+}
+
+/// Lets a manifest omit a spec that requires no field. The API server then stores one with the defaults.
+fn make_spec_optional(crd: &mut Value) {
+    let root = crd.pointer_mut("/spec/versions/0/schema/openAPIV3Schema");
+    if let Some(root) = root.filter(|root| root["properties"]["spec"].get("required").is_none()) {
+        root["properties"]["spec"]["default"] = json!({});
+        if let Some(keywords) = root.as_object_mut() {
+            keywords.remove("required");
+        }
     }
 }
 

@@ -28,6 +28,7 @@ pub mod resources;
 mod rules;
 #[cfg(test)]
 mod samples;
+pub mod slips;
 // The derive macro repeats the types in unreachable code.
 #[allow(unreachable_pub)]
 pub mod spec;

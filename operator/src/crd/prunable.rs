@@ -7,12 +7,32 @@ use serde_json::Value;
 
 use super::{RaftCluster, manifest};
 
-/// Each line has the path of a field, and the released commits whose CRD has that field. A test below generates the file.
+/// Each line has the path of a field, and the released commits whose CRD has that field. It lists only the releases that the operator can
+/// be rolled back to. A test below generates the file.
 const RELEASED_FIELDS: &str = include_str!("released_fields.txt");
 
 /// The paths below `spec` of the fields that a released CRD prunes, and that a user can give again. A list counts as one field.
+#[cfg(not(test))]
 pub static PRUNABLE: LazyLock<Vec<String>> =
     LazyLock::new(|| prunable(&manifest::fields::<RaftCluster>()["spec"], RELEASED_FIELDS));
+
+/// Tests imagine a release that lacks these fields, so that they do not depend on which fields are new.
+#[cfg(test)]
+pub static PRUNABLE: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let fields = [
+        "access",
+        "allowErasure",
+        "archive",
+        "archive.eraseAfter",
+        "bootstrap.archive.erase",
+        "bootstrap.archive.ignoreErasures",
+        "bootstrap.archive.ignoreExpiry",
+        "env",
+        "replicator.executor.http.signingSecretName",
+        "tls",
+    ];
+    fields.map(str::to_owned).into()
+});
 
 fn prunable(spec: &Value, released_fields: &str) -> Vec<String> {
     let releases = releases_by_field(released_fields);
@@ -78,15 +98,10 @@ mod tests {
 
     /// Released CRDs never change, so only the generation needs git and the history.
     #[test]
-    fn the_fields_of_every_release_are_recorded() {
+    fn the_fields_of_the_last_release_are_recorded() {
         let operator = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let mut commits: Vec<String> = fs::read_dir(operator.join("../tests/released"))
-            .unwrap()
-            .map(Result::unwrap)
-            .filter(|entry| entry.path().join("data.tar.xz").exists())
-            .map(|entry| entry.file_name().into_string().unwrap())
-            .collect();
-        commits.sort();
+        let last = fs::read_to_string(operator.join("../tests/released/last")).unwrap();
+        let commits = [last.trim().to_owned()];
         if env::var_os("RAFT_GENERATE").is_some() {
             fs::write(operator.join("src/crd/released_fields.txt"), generate(&commits)).unwrap();
             return;

@@ -1,11 +1,11 @@
-//! How committed operations are executed, and how long replicators retain them for clients that watch the log.
+//! How committed operations are executed, and how many of them replicators keep.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::duration::DurationText;
-use super::executor::{ExecutorSpec, StdoutExecutorSpec};
+use super::executor::ExecutorSpec;
 
 /// How committed operations are executed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -17,7 +17,8 @@ use super::executor::{ExecutorSpec, StdoutExecutorSpec};
 ))]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicatorSpec {
-    /// The executor: exactly one of log, none, http, exec and stateMachine. The default is log.
+    /// The executor: exactly one of log, none, http, exec and stateMachine. Without it, replicators print no data of an event with
+    /// a subject. To end http, exec or stateMachine, name another executor, such as none.
     // The schema has no default: the API server would store it, and it would stay next to the executor of a later `kubectl apply`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ExecutorSpec", extend("x-kubernetes-map-type" = "atomic"))]
@@ -26,19 +27,16 @@ pub struct ReplicatorSpec {
     /// called by every node.
     #[serde(default)]
     pub execute_on: ExecutingReplicatorsSpec,
-    /// How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
-    /// Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
+    /// A cap on the history. By default there is none, and every operation is kept. Of several limits, the one that is reached first
+    /// applies. A cap excludes schedules, expiry and erasure.
     #[serde(default, skip_serializing_if = "HistoryRetentionSpec::is_empty")]
     pub retention: HistoryRetentionSpec,
 }
 
 impl ReplicatorSpec {
-    /// The executor of the spec, or the default executor.
+    /// The executor of the spec. It has no field if the spec names none.
     pub fn executor(&self) -> ExecutorSpec {
-        self.executor.clone().unwrap_or_else(|| ExecutorSpec {
-            log: Some(StdoutExecutorSpec {}),
-            ..ExecutorSpec::default()
-        })
+        self.executor.clone().unwrap_or_default()
     }
 }
 
@@ -72,8 +70,8 @@ impl ExecutingReplicatorsSpec {
 ))]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryRetentionSpec {
-    /// Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
-    /// Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
+    /// false caps the history at a quarter of the volume, at most 4 GiB. true keeps every operation, as the default does, and also makes
+    /// the executor of a new member execute all of them. Only false, or a limit, ends true: removing the field does not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub all: Option<bool>,
@@ -86,6 +84,7 @@ pub struct HistoryRetentionSpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s')").message(
         "replicator.retention.age must be at least 1s"
     ))]
+    #[x_kube(validation = super::slips::age("replicator.retention.age", "360s for six minutes"))]
     pub age: Option<DurationText>,
     /// The total size of operations, such as 256Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,14 +96,14 @@ pub struct HistoryRetentionSpec {
 }
 
 impl HistoryRetentionSpec {
-    /// Whether no operation is dropped.
-    pub fn keeps_all(&self) -> bool {
+    /// Whether pods get the flag `--retain-all`.
+    pub fn retains_all(&self) -> bool {
         self.all == Some(true)
     }
 
     /// Whether it asks for old operations to be dropped, by `all: false` or by a limit.
-    pub fn drops(&self) -> bool {
-        !self.keeps_all() && !self.is_empty()
+    pub fn has_cap(&self) -> bool {
+        !self.retains_all() && !self.is_empty()
     }
 
     fn is_empty(&self) -> bool {

@@ -50,12 +50,18 @@ fn valid_specs_are_accepted() {
         "runAsUser: Assigned",
         "allowErasure: false",
         "allowErasure: true\nreplicator: {retention: {all: true}, executor: {none: {}}}",
+        "allowErasure: true\nexpire: [{prefix: jobs/, after: 7d}]",
+        "allowErasure: true\nreplicator: {retention: {}, executor: {log: {}}}",
+        "expire: [{prefix: jobs/, after: 7d}]\nreplicator: {executor: {stateMachine: {image: kv}}}",
+        "allowErasure: false\nexpire: []\nreplicator: {retention: {all: false}, executor: {exec: {command: [a]}}}",
         "archive: {url: 's3://backups', eraseAfter: 0s}\nbootstrap: {archive: {url: 's3://backups', ignoreErasures: [7]}}",
         &format!("podAnnotations: {{a: {long}, b: {long}}}"),
         &format!("replicator: {{executor: {{exec: {{command: [/bin/sh, -c, {long}]}}}}}}"),
         "runAsUser: 1000680000\nenv: [{name: HTTPS_PROXY, value: 'http://proxy:3128'}, {name: REPLICATOR_DEAD_LETTERS_MAX, value: '5'}]",
         "volumes: [{name: ca, mountPath: /etc/ca, configMap: {name: ca}}, {name: scratch, mountPath: /var/scratch, emptyDir: {}}]",
         "tls: {}\naccess: {}",
+        "access: {anonymous: [], rules: [{who: {serviceAccount: shop/*}, may: [read]}], \
+         prefixRules: [{who: {serviceAccount: bank/*}, may: [read], prefixes: [a/]}]}",
         "httpApi: {enabled: true, hosts: [a.example], corsOrigins: ['https://a.example', 'http://localhost:3000', 'http://[::1]:81']}",
         "replicator: {executor: {http: {url: 'http://a', parallel: 64, batch: 100, retry: {onFailure: Park, parkAfter: 2, parkedMax: 2Mi}}}}",
         "replicator: {executor: {exec: {command: [/a], mode: Lines, parallel: 2, batch: 100}}}",
@@ -336,6 +342,14 @@ fn invalid_specs_are_refused_with_advice() {
             "write a rule for each",
         ),
         (
+            "access: {rules: [{who: {serviceAccount: shop/check*}, may: [read]}]}",
+            "or NAMESPACE/*",
+        ),
+        (
+            "access: {rules: [{who: {serviceAccount: '*/*'}, may: [read]}]}",
+            "or NAMESPACE/*",
+        ),
+        (
             "access: {rules: [{who: {serviceAccount: checkout}, may: [read]}]}",
             "write for example shop/checkout",
         ),
@@ -369,15 +383,33 @@ fn invalid_specs_are_refused_with_advice() {
 fn invalid_settings_of_erasure_are_refused_with_advice() {
     let validator = CrdValidator::of::<RaftCluster>();
     for (spec, part) in [
-        ("expire: [{prefix: jobs/, after: 7d}]", "expire needs"),
-        ("allowErasure: true", "allowErasure needs"),
         (
-            "allowErasure: true\nreplicator: {retention: {all: true}}",
-            "replicator.executor to none",
+            "expire: [{prefix: jobs/, after: 7d}]\nreplicator: {retention: {age: 1h}}",
+            "expire cannot be combined with a cap",
+        ),
+        (
+            "expire: [{prefix: jobs/, after: 7d}]\nreplicator: {retention: {operations: 9}}",
+            "remove replicator.retention",
+        ),
+        (
+            "allowErasure: true\nreplicator: {retention: {bytes: 1Gi}}",
+            "allowErasure cannot be combined with a cap",
         ),
         (
             "allowErasure: true\nreplicator: {retention: {all: false}, executor: {none: {}}}",
-            "retention.all to true",
+            "with a cap",
+        ),
+        (
+            "allowErasure: true\nreplicator: {executor: {http: {url: 'http://a'}}}",
+            "replicator.executor to none",
+        ),
+        (
+            "allowErasure: true\nreplicator: {executor: {exec: {command: [a]}}}",
+            "replicator.executor to none",
+        ),
+        (
+            "allowErasure: true\nreplicator: {executor: {stateMachine: {image: kv}}}",
+            "replicator.executor to none",
         ),
         ("archive: {url: 's3://backups', eraseAfter: 1w}", "such as 7d"),
         ("bootstrap: {archive: {ignoreErasures: [7]}}", "needs the url"),
@@ -506,7 +538,6 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
 
 #[test]
 fn the_rules_of_expiry_are_valid_if_nodes_accept_them() {
-    const EVENT_STORE: &str = "replicator: {retention: {all: true}, executor: {none: {}}}";
     let validator = CrdValidator::of::<RaftCluster>();
     for (rules, part) in [
         (
@@ -514,7 +545,7 @@ fn the_rules_of_expiry_are_valid_if_nodes_accept_them() {
             "",
         ),
         (
-            "{prefix: a, after: 60s, atLatest: 1m}, {prefix: b, after: 99999h, atLatest: 9999999m}",
+            "{prefix: a/, after: 3600s, atLatest: 1h}, {prefix: b., after: 9999999s, atLatest: 99999h}",
             "",
         ),
         ("{prefix: a, after: 1d, atLatest: 1439m}", "less than its after"),
@@ -531,7 +562,7 @@ fn the_rules_of_expiry_are_valid_if_nodes_accept_them() {
         ("{prefix: a/b, after: 1d}, {prefix: a/, after: 2d}", "overlap"),
         ("{prefix: a, after: 1d}, {prefix: a, after: 2d}", "overlap"),
     ] {
-        let spec = format!("{EVENT_STORE}\nexpire: [{rules}]");
+        let spec = format!("expire: [{rules}]");
         let rejection = rejection_of_spec(&validator, &spec);
         assert!(
             rejection.contains(part) && rejection.is_empty() == part.is_empty(),
@@ -540,4 +571,37 @@ fn the_rules_of_expiry_are_valid_if_nodes_accept_them() {
         let parsed = parse_rules(cluster(&spec).spec.expire.iter().map(ExpiryRuleSpec::text));
         assert_eq!(parsed.is_ok(), part.is_empty(), "{rules}: {parsed:?}");
     }
+}
+
+/// This validator has no optional `oldSelf`, so the tests on Kubernetes check the messages.
+#[test]
+fn probable_slips_are_rejected_unless_they_are_meant() {
+    let validator = CrdValidator::of::<RaftCluster>();
+    for (spec, slip, meant) in [
+        ("expire: [{prefix: %, after: 1d}]", "job", "job-"),
+        ("expire: [{prefix: a/, after: %}]", "6m", "360s"),
+        ("expire: [{prefix: a/, after: 1s, atLatest: %}]", "6m", "180d"),
+        ("archive: {url: 's3://backups', keep: %}", "6m", "1h"),
+        ("archive: {url: 's3://backups', eraseAfter: %}", "6m", "360s"),
+        ("replicator: {retention: {age: %}}", "6m", "360s"),
+        (
+            "expire: [{prefix: job, after: 1d}]\nenv: [{name: RAFT_FORCE_EXPIRE, value: '%'}]",
+            "false",
+            "true",
+        ),
+    ] {
+        let rejection = |value| rejection_of_spec(&validator, &spec.replace('%', value));
+        assert_ne!(rejection(slip), "", "{spec}");
+        assert_eq!(rejection(meant), "", "{spec}");
+    }
+}
+
+#[test]
+fn a_stored_slip_keeps_no_other_rule_from_being_withdrawn() {
+    let stored = cluster("expire: [{prefix: job, after: 6m}, {prefix: b/, after: 1d}]");
+    let validator = CrdValidator::of::<RaftCluster>();
+    let rejection = |spec: &str| validator.rejection(&cluster(spec), Some(&stored));
+    assert!(!rejection("expire: [{prefix: job, after: 6m}]").contains("write for example"));
+    assert!(rejection("expire: [{prefix: job, after: 5m}]").contains("not months"));
+    assert!(rejection("expire: [{prefix: b, after: 1d}]").contains("no final separator"));
 }

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 
 use super::RaftCluster;
 use super::validator::CrdValidator;
+use crate::resources::access::{self, AccessDefault, CertificateSupply};
 use crate::resources::tests::from_yaml;
 
 const SAMPLES: [(&str, &str); 12] = [
@@ -45,6 +46,16 @@ fn every_sample_is_valid() {
     let validator = CrdValidator::of::<RaftCluster>();
     for (name, _) in SAMPLES {
         assert_eq!(validator.rejection(&sample(name), None), "", "{name}");
+    }
+}
+
+#[test]
+fn only_the_demo_admits_anonymous_clients() {
+    for (name, _) in SAMPLES {
+        let mut cluster = sample(name);
+        access::complete(&mut cluster, AccessDefault::Closed, CertificateSupply::Available);
+        assert_eq!(access::anonymous(&cluster).is_empty(), name != "demo", "{name}");
+        assert!(access::has_client_tls(&cluster), "{name}");
     }
 }
 

@@ -20,6 +20,7 @@ use super::http_api::HttpApiSpec;
 use super::pod_rules::{self, ANNOTATIONS_FIT, NO_RESERVED_KEYS};
 use super::replicator::ReplicatorSpec;
 use super::resources::ResourcesSpec;
+use super::slips::{self, CheckedWrite};
 use super::status::RaftClusterStatus;
 use super::tls::TlsSpec;
 
@@ -61,8 +62,14 @@ use super::tls::TlsSpec;
         "bootstrap cannot be added, as it is for the first start: create a new RaftCluster"
     ),
     validation = Rule::new(PREFIX_RULES_RESTRICT).message(PREFIX_RULES_ARE_OPEN),
-    validation = needs_event_store("allowErasure", "!self.spec.allowErasure"),
-    validation = needs_event_store("expire", "self.spec.expire.size() == 0"),
+    validation = excludes_cap("allowErasure", "!self.spec.allowErasure"),
+    validation = excludes_cap("expire", "self.spec.expire.size() == 0"),
+    validation = slips::expiry_prefixes(CheckedWrite::First),
+    validation = slips::expiry_prefixes(CheckedWrite::Change),
+    validation = Rule::new(ERASURE_REACHES_ALL_COPIES).message(
+        "allowErasure cannot be combined with the executors http, exec and stateMachine, as they keep copies that an erasure does not \
+         reach: remove it, or set replicator.executor to none: {}"
+    ),
     validation = Rule::new(bootstrap_update_rule()).message(
         "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every \
          operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
@@ -227,24 +234,28 @@ pub struct RaftClusterSpec {
     #[schemars(with = "TlsSpec")]
     pub tls: Option<TlsSpec>,
 
-    /// Permissions of clients. By default, every client may do everything.
+    /// Permissions of clients. Without this field and tls.clients: Require, every ServiceAccount of the cluster's namespace may submit, read
+    /// and consume, and nobody else may do anything. A cluster that the operator has found open stays open until anonymous is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "AccessSpec")]
     pub access: Option<AccessSpec>,
 
-    /// Whether clients can erase operations while the cluster runs. This needs replicator.retention.all and the executor none. With access,
-    /// a client also needs the permission erase. A change restarts the pods.
+    /// Whether clients can erase operations while the cluster runs. This excludes a cap in replicator.retention, and the executors http,
+    /// exec and stateMachine. A client also needs the permission erase, unless the cluster is open. A change restarts the pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub allow_erasure: Option<bool>,
 
-    /// Rules that remove the operations of a prefix at an age. All other subjects are kept. This needs replicator.retention.all and the
-    /// executor none. A change restarts the pods, and a new or shorter rule acts an hour later.
+    /// Rules that remove the operations of a prefix at an age. All other subjects are kept. This excludes a cap in
+    /// replicator.retention. A change restarts no pod. A removed or longer rule applies within seconds, and a new or shorter one an hour
+    /// later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(validation = Rule::new(PREFIXES_DISJOINT).message(
         "the prefixes in expire may not overlap, as jobs/ and jobs/mail/ do: give each subject at most one rule"
     ))]
+    #[x_kube(validation = slips::expiry_ages(CheckedWrite::First))]
+    #[x_kube(validation = slips::expiry_ages(CheckedWrite::Change))]
     pub expire: Vec<ExpiryRuleSpec>,
 
     /// Format and level of the logs of nodes and replicators.
@@ -274,19 +285,23 @@ impl RaftClusterSpec {
     }
 }
 
-/// A rule for a field whose feature nodes reject in any other cluster. `is_off` says whether the field's value turns the feature off.
-fn needs_event_store(field: &str, is_off: &str) -> kube::core::Rule {
+/// A rule for a field whose feature nodes reject beside a cap. `is_off` says whether the field's value turns the feature off.
+fn excludes_cap(field: &str, is_off: &str) -> kube::core::Rule {
+    let retention = "self.spec.replicator.retention";
     let rule = format!(
-        "!has(self.spec.{field}) || {is_off} || (has(self.spec.replicator) && \
-         has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && \
-         has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))"
+        "!has(self.spec.{field}) || {is_off} || !has(self.spec.replicator) || !has({retention}) || \
+         !(has({retention}.operations) || has({retention}.age) || has({retention}.bytes) || (has({retention}.all) && !{retention}.all))"
     );
     let message = format!(
-        "{field} needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and \
-         replicator.executor to none: {{}}"
+        "{field} cannot be combined with a cap on the history: remove it, or remove replicator.retention"
     );
     kube::core::Rule::new(rule).message(message.as_str())
 }
+
+/// A rule for the executor of a cluster that allows erasure.
+const ERASURE_REACHES_ALL_COPIES: &str = "!has(self.spec.allowErasure) || !self.spec.allowErasure || !has(self.spec.replicator) || \
+                                          !has(self.spec.replicator.executor) || has(self.spec.replicator.executor.none) || \
+                                          has(self.spec.replicator.executor.log)";
 
 /// A rule for the size of a volume.
 const WHOLE_SIZE: &str = "self.matches('^[1-9][0-9]{0,14}(k|M|G|T|Ki|Mi|Gi|Ti)?$')";
@@ -298,8 +313,8 @@ const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(
                              quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)";
 
 /// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be abandoned. And `erase`,
-/// `ignoreErasures` and `ignoreExpiry` can come back after an older CRD has pruned them, and be corrected if they are not those that were
-/// applied: condition Restored compares them with the report of the restore.
+/// `ignoreErasures` and `ignoreExpiry` can be added, and be corrected if they are not those that were applied:
+/// condition Restored compares them with the report of the restore.
 fn bootstrap_update_rule() -> String {
     const NEW: &str = "self.spec.bootstrap.archive";
     const OLD: &str = "oldSelf.spec.bootstrap.archive";
@@ -352,7 +367,7 @@ pub struct ImageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub node: Option<String>,
-    /// Image with raft-replicator.
+    /// Image with raft-replicator, of the same version as the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub replicator: Option<String>,

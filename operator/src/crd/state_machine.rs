@@ -50,7 +50,7 @@ pub struct StateMachineSpec {
         "replicator.executor.stateMachine.port may not be 5001, 5002, 6001, 8001 or 9001, which node and replicator use: write for example 7001"
     ))]
     pub port: Option<i32>,
-    /// With replicator.retention.all: the state machine of a new member or of a restored cluster applies every operation from the first,
+    /// Without a cap in replicator.retention: the state machine of a new member or of a restored cluster applies every operation from the first,
     /// instead of starting from the newest snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<bool>,

@@ -75,28 +75,6 @@ pub struct RaftClusterStatus {
     pub conditions: Vec<Condition>,
 }
 
-impl RaftClusterStatus {
-    /// The status without the fields that the CRD of 0.1.0 (93444da) lacks, and then without those that its first CRD (5b0c534) lacks.
-    pub fn for_older_crds(&self) -> [Self; 2] {
-        let mut second = self.clone();
-        second.first_index = None;
-        second.feature_level = None;
-        second.announced_expiry.clear();
-        for member in &mut second.members {
-            member.first_index = None;
-        }
-        let mut first = second.clone();
-        first.archive = None;
-        first.tls = None;
-        first.disk = None;
-        first.volume_size = None;
-        for member in &mut first.members {
-            member.disk = None;
-        }
-        [second, first]
-    }
-}
-
 /// A rule of expiry in its grace period.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AnnouncedExpiryStatus {
@@ -194,7 +172,7 @@ pub struct MemberStatus {
 pub struct DiskStatus {
     /// Used bytes in percent; updated at most every ten seconds.
     pub used_percent: i64,
-    /// Whether it has reached 80 percent, and has not fallen below 75 percent since.
+    /// Whether its node expects it to be full soon, or it has reached 80 percent and has not fallen below 75 percent since.
     #[serde(default)]
     pub filling: bool,
 }
@@ -223,7 +201,7 @@ pub struct ExecutorState {
 pub struct ExecutorFailureStatus {
     /// Index of the operation; 0 if the failure concerns no single operation.
     pub index: i64,
-    /// The cause, in one line.
+    /// Where to find the error, which may quote an operation; or how the container of the state machine has ended.
     pub message: String,
     /// Failed attempts in a row.
     pub attempts: i64,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 #[serde(rename_all = "camelCase")]
 pub struct TlsSpec {
     /// Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a
-    /// restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
+    /// restart. Allow accepts plaintext, too.
     #[serde(default, deserialize_with = "off_may_be_false")]
     #[schemars(schema_with = "peer_modes")]
     pub peers: PeerTlsSpec,

@@ -1,19 +1,99 @@
-//! The access files of nodes and replicators.
+//! The access files of nodes and replicators, and the defaults for what the spec does not say about access.
 
 use kube::ResourceExt as _;
 use raftlog_tls::TlsMode;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::names;
 use crate::crd::RaftCluster;
-use crate::crd::access::{AccessRuleSpec, ClientIdentitySpec, PermissionSpec, PrefixAccessRuleSpec};
-use crate::crd::tls::ClientTlsSpec;
+use crate::crd::access::{
+    AccessRuleSpec, AccessSpec, ClientIdentitySpec, PermissionSpec, PrefixAccessRuleSpec,
+};
+use crate::crd::tls::{ClientTlsSpec, PeerTlsSpec, TlsSpec};
 
-/// The feature level from which files have the permission `consume`, and rules with prefixes. Earlier versions reject such a file, and until the cluster has this
-/// level, a pod may still run one or go back to one.
-pub const CONSUME_LEVEL: u32 = 4;
-/// The same for the permission `erase`.
-pub const ERASE_LEVEL: u32 = 5;
+/// Permissions of an application.
+const APPLICATION: [PermissionSpec; 3] = [
+    PermissionSpec::Submit,
+    PermissionSpec::Read,
+    PermissionSpec::Consume,
+];
+/// In place of the name of a ServiceAccount, this stands for all of its namespace.
+const ALL_ACCOUNTS: &str = "*";
+
+/// What anonymous clients may do while the spec [leaves that to the default](leaves_anonymous_to_default).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AccessDefault {
+    /// Everything: the operator has found the cluster so, and its applications may rely on that.
+    Open,
+    /// Nothing.
+    Closed,
+}
+
+/// Whether a cluster has certificates although its spec does not need them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CertificateSupply {
+    /// The operator creates them for every cluster, or the cluster uses them already.
+    Available,
+    /// The operator may lack the RBAC permission for Secrets.
+    OnRequest,
+}
+
+impl CertificateSupply {
+    /// The supply for a cluster with that TLS mode between its nodes.
+    pub fn of(certificates_by_default: bool, peers: TlsMode) -> Self {
+        if certificates_by_default || peers != TlsMode::Off {
+            Self::Available
+        } else {
+            Self::OnRequest
+        }
+    }
+}
+
+/// Writes the defaults into the spec. Everything else in this file expects such a spec, which
+/// [leaves anonymous clients to the default](leaves_anonymous_to_default) only if that is open.
+pub fn complete(cluster: &mut RaftCluster, default: AccessDefault, certificates: CertificateSupply) {
+    let names_clients = rules(cluster).next().is_some();
+    if default == AccessDefault::Closed && leaves_anonymous_to_default(cluster) {
+        let own_namespace = workload_rule(cluster, ALL_ACCOUNTS, &APPLICATION);
+        let access = cluster.spec.access.get_or_insert_with(|| AccessSpec {
+            rules: vec![own_namespace],
+            ..AccessSpec::default()
+        });
+        access.anonymous = Some(Vec::new());
+    }
+    // Rules for anonymous clients need an access file, but no certificates.
+    if certificates == CertificateSupply::OnRequest && cluster.spec.access.is_some() && !names_clients {
+        cluster.spec.tls.get_or_insert_with(|| TlsSpec {
+            peers: PeerTlsSpec::Off,
+            clients: ClientTlsSpec::Off,
+            ..TlsSpec::default()
+        });
+    }
+}
+
+/// The properties of the access file that is stored for pods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredAccessFile {
+    /// The TLS mode between nodes.
+    pub peers: Option<TlsMode>,
+    /// Whether anonymous clients have the permission `admin`.
+    pub is_open: bool,
+}
+
+impl StoredAccessFile {
+    /// Reads what [`file()`] has written; none if it is corrupt.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct StoredAccessFileFields {
+            peers: Option<TlsMode>,
+            anonymous: Option<Vec<PermissionSpec>>,
+        }
+        let StoredAccessFileFields { peers, anonymous } = serde_json::from_str(text).ok()?;
+        let is_open = anonymous.is_none_or(|may| may.contains(&PermissionSpec::Admin));
+        Some(Self { peers, is_open })
+    }
+}
 
 /// The file. Without `anonymous` and `rules`, every client may do everything.
 #[derive(Debug, Serialize)]
@@ -38,9 +118,9 @@ struct AcceptedTokensConfig {
     audience: String,
 }
 
-/// The content of the access file at this feature level. `peers` is the present TLS mode between nodes. It is `None` for the file of
+/// The content of the access file. `peers` is the present TLS mode between nodes. It is `None` for the file of
 /// replicators, because only nodes have a peer certificate.
-pub fn file(cluster: &RaftCluster, peers: Option<TlsMode>, level: u32) -> String {
+pub fn file(cluster: &RaftCluster, peers: Option<TlsMode>) -> String {
     let file = GeneratedAccessFile {
         peers,
         clients: match clients(cluster) {
@@ -48,37 +128,10 @@ pub fn file(cluster: &RaftCluster, peers: Option<TlsMode>, level: u32) -> String
             ClientTlsSpec::Allow => TlsMode::Allow,
             ClientTlsSpec::Require => TlsMode::Require,
         },
-        restrictions: restrictions(cluster).map(|all| all.for_level(level)),
+        restrictions: restrictions(cluster),
     };
     // JSON is YAML, and escapes every text.
     serde_json::json!(file).to_string() + "\n"
-}
-
-/// Whether the file lacks permissions of the spec at this feature level.
-pub fn is_incomplete(cluster: &RaftCluster, level: u32) -> bool {
-    file(cluster, None, level) != file(cluster, None, ERASE_LEVEL)
-}
-
-/// The feature level from which every pod knows a permission.
-fn first_level(permission: PermissionSpec) -> u32 {
-    match permission {
-        PermissionSpec::Submit | PermissionSpec::Read | PermissionSpec::Backup | PermissionSpec::Admin => 0,
-        PermissionSpec::Consume => CONSUME_LEVEL,
-        PermissionSpec::Erase => ERASE_LEVEL,
-    }
-}
-
-impl AccessFileRestrictions {
-    /// Removes the permissions and rules that a pod at this feature level may not know.
-    fn for_level(mut self, level: u32) -> Self {
-        self.rules
-            .retain(|rule| rule.prefixes.is_none() || level >= CONSUME_LEVEL);
-        let lists = self.rules.iter_mut().map(|rule| &mut rule.may);
-        for permissions in lists.chain([&mut self.anonymous]) {
-            permissions.retain(|permission| level >= first_level(*permission));
-        }
-        self
-    }
 }
 
 /// The rules of the spec, as the file has them.
@@ -98,15 +151,52 @@ fn prefix_rules(cluster: &RaftCluster) -> &[PrefixAccessRuleSpec] {
     access.map_or(&[], |access| &access.prefix_rules)
 }
 
-/// Whether the spec leaves clients without an identity every permission by default. It cannot have rules with prefixes then.
-pub fn is_open_by_default(cluster: &RaftCluster) -> bool {
+/// Whether the spec has `access.anonymous`.
+pub fn names_anonymous(cluster: &RaftCluster) -> bool {
     let access = cluster.spec.access.as_ref();
-    access.is_none_or(|it| it.anonymous.is_none()) && clients(cluster) != ClientTlsSpec::Require
+    access.is_some_and(|access| access.anonymous.is_some())
 }
 
-/// Whether the spec has rules with prefixes although it [is open by default](is_open_by_default).
+/// Whether the permissions of anonymous clients depend on the [`AccessDefault`].
+pub fn leaves_anonymous_to_default(cluster: &RaftCluster) -> bool {
+    !names_anonymous(cluster) && clients(cluster) != ClientTlsSpec::Require
+}
+
+/// Whether the spec has rules with prefixes, which would limit nobody if its default were open.
 pub fn has_open_prefix_rules(cluster: &RaftCluster) -> bool {
-    !prefix_rules(cluster).is_empty() && is_open_by_default(cluster)
+    !prefix_rules(cluster).is_empty() && leaves_anonymous_to_default(cluster)
+}
+
+/// Whether clients can connect with TLS, without which none can authenticate.
+pub fn has_client_tls(cluster: &RaftCluster) -> bool {
+    clients(cluster) != ClientTlsSpec::Off
+}
+
+/// Whether a client with a token has the identity of its ServiceAccount.
+pub fn accepts_tokens(cluster: &RaftCluster) -> bool {
+    has_client_tls(cluster) && !is_unrestricted(cluster)
+}
+
+/// The first group of `ServiceAccounts` that a rule names, as `NAMESPACE/*`.
+pub fn first_group(cluster: &RaftCluster) -> Option<String> {
+    let mut accounts = rules(cluster).filter_map(|rule| rule.who.service_account);
+    accounts.find(|account| account.ends_with(ALL_ACCOUNTS))
+}
+
+/// The rule that lets an account of the cluster's namespace do what applications do, as users write it.
+pub fn application_rule(cluster: &RaftCluster, account: &str) -> String {
+    let namespace = cluster.namespace().unwrap_or_default();
+    format!("{{who: {{serviceAccount: {namespace}/{account}}}, may: [submit, read, consume]}}")
+}
+
+/// The addition to the advice to add a rule. Any `spec.access` replaces the default rule, which must not end unnoticed.
+pub fn advice_to_keep_default_rule(cluster: &RaftCluster) -> String {
+    if rules(cluster).eq([workload_rule(cluster, ALL_ACCOUNTS, &APPLICATION)]) {
+        let rule = application_rule(cluster, ALL_ACCOUNTS);
+        format!(", and have {rule} in spec.access.rules too, or the cluster's namespace loses its access")
+    } else {
+        String::new()
+    }
 }
 
 /// A warning of the first prefix that may match more or less than was meant.
@@ -168,7 +258,8 @@ pub fn needs_token(cluster: &RaftCluster, permissions: &[PermissionSpec]) -> boo
     }
 }
 
-/// Why the web UI may not read any operations, if it may not. A web UI that is limited to prefixes finds that out by itself.
+/// Why the web UI may not read any operations, if it may not. A web UI that is limited to prefixes finds that out by itself. A rule for
+/// its whole namespace does not count, because every visitor uses its account.
 pub fn console_rejection(cluster: &RaftCluster) -> Option<String> {
     let reads =
         |may: &[PermissionSpec]| may.contains(&PermissionSpec::Read) || may.contains(&PermissionSpec::Admin);
@@ -181,7 +272,8 @@ pub fn console_rejection(cluster: &RaftCluster) -> Option<String> {
     }
     Some(format!(
         "this page may not read operations: that needs TLS for clients, and {{who: {{serviceAccount: {account}}}, may: [read]}} in \
-         spec.access.rules"
+         spec.access.rules{}",
+        advice_to_keep_default_rule(cluster)
     ))
 }
 
@@ -190,7 +282,7 @@ pub fn test_client_needs_token(cluster: &RaftCluster) -> bool {
     cluster.spec.test_client.enabled && needs_token(cluster, &TEST_CLIENT)
 }
 
-/// A rule for a workload of the operator. The test client has the `ServiceAccount` of the cluster's pods, which nobody else gets a token of
+/// A rule for an account of the cluster's namespace. The test client has the `ServiceAccount` of the cluster's pods, which nobody else gets a token of
 /// without the permission to run pods.
 fn workload_rule(cluster: &RaftCluster, account: &str, permissions: &[PermissionSpec]) -> AccessRuleSpec {
     let namespace = cluster.namespace().unwrap_or_default();
@@ -206,16 +298,10 @@ fn workload_rule(cluster: &RaftCluster, account: &str, permissions: &[Permission
 }
 
 fn clients(cluster: &RaftCluster) -> ClientTlsSpec {
-    cluster
-        .spec
-        .tls
-        .as_ref()
-        .map(|tls| tls.clients)
-        .unwrap_or_default()
+    cluster.spec.tls.as_ref().map_or_default(|tls| tls.clients)
 }
 
-/// Permissions of clients that do not authenticate. A cluster that does not restrict them behaves like the first release, unless it
-/// requires TLS.
+/// Permissions of clients that do not authenticate. In a cluster that is open by default, they have the permission `admin`.
 pub fn anonymous(cluster: &RaftCluster) -> Vec<PermissionSpec> {
     let given = cluster
         .spec
@@ -256,8 +342,7 @@ mod tests {
                 closed("allow", json!([]), json!([rule])),
             ),
         ] {
-            let file: Value =
-                serde_saphyr::from_str(&file(&cluster(spec), Some(TlsMode::Prefer), 3)).unwrap();
+            let file: Value = serde_saphyr::from_str(&file(&cluster(spec), Some(TlsMode::Prefer))).unwrap();
             assert_eq!(file, expected, "{spec}");
         }
     }
@@ -280,35 +365,21 @@ mod tests {
             );
         }
         let cluster = cluster("tls: {clients: Require}\ntestClient: {enabled: true}");
-        let file: Value = serde_saphyr::from_str(&file(&cluster, None, 3)).unwrap();
+        let file: Value = serde_saphyr::from_str(&file(&cluster, None)).unwrap();
         let rule = json!({"who": {"serviceAccount": "shop/demo"}, "may": ["submit", "read"]});
         assert_eq!(file["rules"], json!([rule]));
     }
 
     #[test]
-    fn the_file_has_consume_only_once_no_earlier_version_can_run() {
-        let cluster =
-            cluster("access: {anonymous: [consume], rules: [{who: {commonName: a}, may: [consume, read]}]}");
-        for (level, anonymous, may) in [
-            (0, json!([]), json!(["read"])),
-            (3, json!([]), json!(["read"])),
-            (4, json!(["consume"]), json!(["consume", "read"])),
-        ] {
-            let file: Value = serde_saphyr::from_str(&file(&cluster, None, level)).unwrap();
-            assert_eq!((&file["anonymous"], &file["rules"][0]["may"]), (&anonymous, &may));
-            assert_eq!(is_incomplete(&cluster, level), level < 4);
-        }
-    }
-
-    #[test]
-    fn pods_that_may_be_too_old_get_no_rule_with_prefixes() {
-        let rule = json!({"who": {"commonName": "a"}, "may": ["read"], "prefixes": ["tenant1"]});
-        let cluster = cluster(&format!("access: {{anonymous: [], prefixRules: [{rule}]}}"));
-        for (level, rules) in [(0, json!([])), (3, json!([])), (4, json!([rule]))] {
-            let file: Value = serde_saphyr::from_str(&file(&cluster, None, level)).unwrap();
-            assert_eq!((&file["anonymous"], &file["rules"]), (&json!([]), &rules));
-            assert_eq!(is_incomplete(&cluster, level), level < 4);
-        }
+    fn the_file_has_every_permission_and_the_rules_with_prefixes() {
+        let rule = json!({"who": {"commonName": "a"}, "may": ["erase", "read"]});
+        let limited = json!({"who": {"commonName": "b"}, "may": ["read"], "prefixes": ["tenant1"]});
+        let cluster = cluster(&format!(
+            "access: {{anonymous: [consume], rules: [{rule}], prefixRules: [{limited}]}}"
+        ));
+        let file: Value = serde_saphyr::from_str(&file(&cluster, None)).unwrap();
+        assert_eq!(file["anonymous"], json!(["consume"]));
+        assert_eq!(file["rules"], json!([rule, limited]));
         assert!(prefix_warning(&cluster).unwrap().contains("tenant10"));
     }
 
@@ -323,7 +394,7 @@ mod tests {
 
     #[test]
     fn the_file_of_replicators_has_no_mode_between_nodes() {
-        let file: Value = serde_saphyr::from_str(&file(&cluster("replicas: 3"), None, 3)).unwrap();
+        let file: Value = serde_saphyr::from_str(&file(&cluster("replicas: 3"), None)).unwrap();
         assert_eq!(file, json!({"clients": "allow"}));
     }
 
@@ -345,19 +416,10 @@ mod tests {
             ),
             (&rule.replace("read", "submit"), true),
             (&rule.replace("demo-console", "other"), true),
+            (&rule.replace("demo-console", "*"), true),
             (&format!("{rule}\ntls: {{clients: false}}"), true),
         ] {
             assert_eq!(console_rejection(&cluster(spec)).is_some(), is_rejected, "{spec}");
-        }
-    }
-
-    #[test]
-    fn the_file_has_erase_only_once_no_earlier_version_can_run() {
-        let cluster = cluster("access: {anonymous: [], rules: [{who: {commonName: a}, may: [erase, read]}]}");
-        for (level, may) in [(4, json!(["read"])), (5, json!(["erase", "read"]))] {
-            let file: Value = serde_saphyr::from_str(&file(&cluster, None, level)).unwrap();
-            assert_eq!(file["rules"][0]["may"], may);
-            assert_eq!(is_incomplete(&cluster, level), level < 5);
         }
     }
 
@@ -380,7 +442,7 @@ mod tests {
             ),
             ("allowErasure: true\ntls: {clients: Require}", json!([])),
         ] {
-            let file: Value = serde_saphyr::from_str(&file(&cluster(spec), None, 5)).unwrap();
+            let file: Value = serde_saphyr::from_str(&file(&cluster(spec), None)).unwrap();
             assert_eq!(file["anonymous"], anonymous, "{spec}");
         }
     }

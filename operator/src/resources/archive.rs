@@ -11,6 +11,7 @@ use super::requests::DefaultResources;
 use super::{DesiredKubeObject, KubeObjectKind, access, bootstrap, extras, service_account};
 use crate::crd::RaftCluster;
 use crate::crd::clients::ArchiveSpec;
+use crate::crd::slips::age_for_flag;
 use crate::crd::status::ClusterImages;
 
 const RESOURCES: DefaultResources = DefaultResources {
@@ -72,7 +73,7 @@ fn deployment(
     }
     flag("--flush-interval", archive.flush_interval.as_str());
     flag("--snapshot-every", archive.snapshot_every.as_str());
-    flag("--keep", &archive.keep);
+    flag("--keep", &age_for_flag(&archive.keep));
     flag("--http-listen", &format!("[::]:{ARCHIVE_PORT}"));
     let probe = |path: &str, failures: u32| {
         json!({
@@ -81,9 +82,8 @@ fn deployment(
             "failureThreshold": failures,
         })
     };
-    // Images before 0.4.0 ignore the variable. They would reject a flag.
     let erase_after = (!archive.erase_after.is_empty())
-        .then(|| variable("RAFTCTL_ARCHIVE_ERASE_AFTER", &archive.erase_after));
+        .then(|| variable("RAFTCTL_ARCHIVE_ERASE_AFTER", &age_for_flag(&archive.erase_after)));
     let client = ClientPodWorkload {
         component: KubeAppComponent::Archive,
         account: name.clone(),
@@ -144,7 +144,7 @@ mod tests {
              --http-listen [::]:8080"
         );
         assert_eq!(container["envFrom"][0]["secretRef"]["name"], "key");
-        let file: Value = serde_saphyr::from_str(&access::file(&cluster, None, 3)).unwrap();
+        let file: Value = serde_saphyr::from_str(&access::file(&cluster, None)).unwrap();
         assert_eq!(file["rules"][0]["who"]["serviceAccount"], "shop/demo-archive");
         assert_eq!(file["rules"][0]["may"], json!(["read", "backup"]));
     }

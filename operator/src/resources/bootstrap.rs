@@ -143,7 +143,6 @@ fn environment(
         environment.variables,
         &extras::for_store(cluster, &origin.secret_name),
     );
-    // Images before 0.4.0 ignore these variables. They would reject a flag.
     environment.set("RAFTCTL_REPLICATOR_DATA_DIR", REPLICATOR_DATA);
     if let Some(own) = archive_to_check(cluster) {
         environment.set("RAFTCTL_OWN_ARCHIVE", &own.url);

@@ -66,6 +66,15 @@ pub fn name_in_cluster(consumer: &RaftConsumer) -> String {
     )
 }
 
+/// The identity of its workers, in the form of a consumer's owner.
+pub fn owner(consumer: &RaftConsumer) -> String {
+    let namespace = consumer.namespace().unwrap_or_default();
+    format!(
+        "serviceaccount:{namespace}/{}",
+        consumer.spec.service_account_name
+    )
+}
+
 /// The namespace and the name of its RaftCluster.
 pub fn cluster_of(consumer: &RaftConsumer) -> (&str, &str) {
     let cluster = &consumer.spec.cluster_ref;
@@ -144,9 +153,9 @@ fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Va
     let (mut volumes, mut mounts): (Vec<Value>, Vec<Value>) =
         request_files(&consumer.spec.http.requests()).into_iter().unzip();
     let drain_seconds = drain(consumer).as_secs();
-    // Older images ignore the variable. They would reject a flag.
     let drain = variable("RAFTCTL_DELIVER_DRAIN", &format!("{drain_seconds}s"));
-    let mut variables = vec![endpoints(consumer), url(consumer), drain];
+    let restores = variable("RAFTCTL_DELIVER_RESTORE_SETTINGS", "true");
+    let mut variables = vec![endpoints(consumer), url(consumer), drain, restores];
     if *connection != WorkerTransport::Plaintext {
         let (namespace, cluster) = cluster_of(consumer);
         let config_map = names::consumer(&consumer.name_any());
@@ -264,8 +273,7 @@ fn url(consumer: &RaftConsumer) -> Value {
 /// The arguments of `raftctl deliver`. They give every setting of the consumer that the spec can have, because the cluster would keep the
 /// earlier value of an omitted one.
 ///
-/// The delay, the limits and the attempt timeout are exceptions: an older CRD prunes these fields, and that must not remove the settings.
-/// They are flags and no variables, so that an image which does not know them fails, instead of delivering early.
+/// The delay, the limits and the attempt timeout are exceptions: without these fields, the consumer keeps the settings that it has.
 fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     let spec = &consumer.spec;
     let http = &consumer.spec.http;
@@ -488,7 +496,13 @@ pub(crate) mod tests {
         let names: Vec<&Value> = variables.iter().map(|variable| &variable["name"]).collect();
         assert_eq!(
             names,
-            ["A", "RAFTCTL_ENDPOINTS", URL_VARIABLE, "RAFTCTL_DELIVER_DRAIN"]
+            [
+                "A",
+                "RAFTCTL_ENDPOINTS",
+                URL_VARIABLE,
+                "RAFTCTL_DELIVER_DRAIN",
+                "RAFTCTL_DELIVER_RESTORE_SETTINGS"
+            ]
         );
         assert_ne!(variables[1]["value"], "other");
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::container::{flag_bytes, variable};
+use super::pod::ReplicatorDefaults;
 use super::state_machine;
 use crate::crd::duration::DurationText;
 use crate::crd::executor::{ExecutorRetrySpec, ExecutorSpec, HttpExecutorSpec, IdempotencyKeyFormatSpec};
@@ -15,6 +16,7 @@ const HTTP_VOLUME: &str = "http-executor";
 const HTTP_DIRECTORY: &str = "/etc/raftlog/http-executor";
 /// With an archive, replicators keep operations for at least this time, so that the archive misses none after an outage of a day.
 const DAY: Duration = Duration::from_hours(24);
+const EXECUTOR_VARIABLE: &str = "REPLICATOR_EXECUTOR";
 /// Keys of Secrets and ConfigMaps, and names of their files.
 const HEADERS: &str = "headers";
 const TOKEN: &str = "token";
@@ -22,12 +24,18 @@ const SIGNING_SECRET: &str = "secret";
 const CA: &str = "ca.crt";
 
 /// Settings with default values are omitted, except those of the executor. Pods without such settings then do not change with a new
-/// version of the operator, and replicators of earlier versions know all variables.
+/// version of the operator.
 ///
 /// With an archive, replicators hold operations for an outage of a day, within the limit in bytes.
-pub(super) fn environment(spec: &ReplicatorSpec, has_archive: bool) -> Vec<Value> {
-    let mut environment = executor_variables(&spec.executor());
-    if spec.execute_on != ExecutingReplicatorsSpec::default() {
+pub(super) fn environment(
+    spec: &ReplicatorSpec,
+    has_archive: bool,
+    defaults: ReplicatorDefaults,
+) -> Vec<Value> {
+    let executor = spec.executor();
+    let mut environment = executor_variables(&executor, defaults);
+    let needs_placement = executor.http.is_some() && defaults == ReplicatorDefaults::Current;
+    if needs_placement || spec.execute_on != ExecutingReplicatorsSpec::default() {
         environment.push(variable("REPLICATOR_EXECUTE_ON", spec.execute_on.name()));
     }
     let mut retention = spec.retention.clone();
@@ -38,14 +46,18 @@ pub(super) fn environment(spec: &ReplicatorSpec, has_archive: bool) -> Vec<Value
             _ => age,
         });
     }
+    if defaults == ReplicatorDefaults::Current {
+        retention.age = retention
+            .age
+            .map(|age| crate::crd::slips::age_for_flag(age.as_str()).as_str().into());
+    }
     environment.extend(history_variables(&retention));
     environment
 }
 
-/// Variables of one executor only: the replicator rejects those of others. If an earlier schema has accepted several executors, the
-/// executor with the most state is used.
-fn executor_variables(executor: &ExecutorSpec) -> Vec<Value> {
-    let kind = |name| variable("REPLICATOR_EXECUTOR", name);
+/// Variables of one executor only: the replicator rejects those of others.
+fn executor_variables(executor: &ExecutorSpec, defaults: ReplicatorDefaults) -> Vec<Value> {
+    let kind = |name| variable(EXECUTOR_VARIABLE, name);
     if let Some(machine) = &executor.state_machine {
         return vec![
             kind("state-machine"),
@@ -70,15 +82,35 @@ fn executor_variables(executor: &ExecutorSpec) -> Vec<Value> {
         environment.extend(attempt_variables(&http.timeout, &http.retry));
         return environment;
     }
-    // A replicator that is too old rejects this value, as it would an unknown flag.
     if executor.none.is_some() {
         return vec![kind("none")];
     }
-    vec![kind("log")]
+    if executor.log.is_some() || defaults == ReplicatorDefaults::Released {
+        return vec![kind("log")];
+    }
+    Vec::new()
 }
 
-/// Settings that released replicators may not know, as flags: such a replicator refuses to start, and the rollout stops. It would ignore
-/// variables, and for example send requests without credentials.
+/// The `working` template, for pods that return to it from the `failed` one. A replicator that has run with an executor may refuse to
+/// start without one, so it gets `none`. The revision stays, so that no other pod restarts.
+pub fn template_after_failure(working: &Value, failed: &Value) -> Value {
+    const VARIABLES: &str = "/spec/containers/1/env";
+    let names_executor = |template: &Value| {
+        let variables = template.pointer(VARIABLES).and_then(Value::as_array);
+        variables.is_some_and(|all| all.iter().any(|variable| variable["name"] == EXECUTOR_VARIABLE))
+    };
+    let mut template = working.clone();
+    if names_executor(failed)
+        && !names_executor(working)
+        && let Some(variables) = template.pointer_mut(VARIABLES).and_then(Value::as_array_mut)
+    {
+        variables.push(variable(EXECUTOR_VARIABLE, "none"));
+    }
+    template
+}
+
+/// The settings that are flags. A new setting belongs here: a replicator that does not know a flag refuses to start, and the rollout stops.
+/// It would ignore a variable.
 pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
     let executor = spec.executor();
     let mut flags = Vec::new();
@@ -226,7 +258,11 @@ mod tests {
 
     fn variables(spec: &str) -> Vec<(String, String)> {
         let spec = cluster(spec).spec;
-        let environment = environment(&spec.replicator, spec.archive.is_some());
+        let environment = environment(
+            &spec.replicator,
+            spec.archive.is_some(),
+            ReplicatorDefaults::Current,
+        );
         let text = |variable: &Value, field: &str| variable[field].as_str().unwrap().to_owned();
         environment
             .iter()
@@ -237,7 +273,7 @@ mod tests {
     #[test]
     fn each_executor_has_its_own_variables_only() {
         for (spec, expected) in [
-            ("replicas: 3", &[("REPLICATOR_EXECUTOR", "log")][..]),
+            ("replicas: 3", &[][..]),
             (
                 "replicator: {executor: {none: {}}}",
                 &[("REPLICATOR_EXECUTOR", "none")],
@@ -245,7 +281,6 @@ mod tests {
             (
                 "archive: {url: 's3://backups'}\nreplicator: {retention: {operations: 5, age: 1h, bytes: 1Gi}}",
                 &[
-                    ("REPLICATOR_EXECUTOR", "log"),
                     ("REPLICATOR_RETAIN_AGE", "24h"),
                     ("REPLICATOR_RETAIN_BYTES", "1GiB"),
                 ],
@@ -275,6 +310,7 @@ mod tests {
                     ("REPLICATOR_RETRY_BACKOFF", "1s..2m"),
                     ("REPLICATOR_ON_FAILURE", "skip"),
                     ("REPLICATOR_ATTEMPTS_MAX", "7"),
+                    ("REPLICATOR_EXECUTE_ON", "every-node"),
                 ],
             ),
             (
@@ -317,7 +353,6 @@ mod tests {
         }
     }
 
-    /// An older replicator has to notice them: without credentials, an endpoint rejects every operation.
     #[test]
     fn settings_of_requests_are_flags_and_their_files_are_mounted() {
         for (spec, flags, sources) in [

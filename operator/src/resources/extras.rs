@@ -38,6 +38,15 @@ pub(super) fn for_store(cluster: &RaftCluster, secret_name: &str) -> Vec<EnvVar>
     cluster.spec.env.iter().filter(fits).cloned().collect()
 }
 
+/// A name for a volume of the operator that no volume of the spec has.
+pub(super) fn free_volume_name(cluster: &RaftCluster, name: &str) -> String {
+    let mut name = name.to_owned();
+    while cluster.spec.volumes.iter().any(|volume| volume.name == name) {
+        name.push('x');
+    }
+    name
+}
+
 /// The additional volumes of a pod.
 pub(super) fn volumes(cluster: &RaftCluster) -> impl Iterator<Item = Value> {
     cluster.spec.volumes.iter().map(|volume| {
@@ -57,10 +66,11 @@ pub(super) fn mounts(cluster: &RaftCluster) -> impl Iterator<Item = Value> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::pod::template;
+    use super::super::pod::{INSECURE_VARIABLES, RETAIN_ALL_VARIABLES, template};
     use super::super::tests::{cluster, images};
     use super::*;
     use crate::crd::extras::RESERVED_VARIABLES;
+    use crate::crd::slips::FORCE_EXPIRE_VARIABLE;
 
     fn containers(spec: &str) -> Vec<Value> {
         let template = template(&cluster(spec), &images());
@@ -84,7 +94,7 @@ mod tests {
             }
             let mounts = container["volumeMounts"].as_array().unwrap();
             let expected = json!({"name": "ca", "mountPath": "/etc/ca"});
-            assert_eq!(mounts.last(), Some(&expected), "{}", container["name"]);
+            assert!(mounts.contains(&expected), "{}", container["name"]);
         }
         let volume = volumes(&cluster(spec)).next();
         assert_eq!(
@@ -93,7 +103,7 @@ mod tests {
         );
     }
 
-    /// The schema rejects them in `spec.env`.
+    /// The schema rejects them in `spec.env`, except those that stored specs may have, and the one that forces a prefix of `expire`.
     #[test]
     fn all_variables_of_the_operator_are_reserved() {
         for spec in [
@@ -105,8 +115,10 @@ mod tests {
             for container in containers(spec).iter().take(2) {
                 for variable in container["env"].as_array().unwrap() {
                     let name = variable["name"].as_str().unwrap();
-                    let gives_way = super::super::pod::RETAIN_ALL_VARIABLES.contains(&name);
-                    assert!(RESERVED_VARIABLES.contains(&name) || gives_way, "{name}");
+                    let is_allowed = RETAIN_ALL_VARIABLES.contains(&name)
+                        || INSECURE_VARIABLES.contains(&name)
+                        || name == FORCE_EXPIRE_VARIABLE;
+                    assert!(RESERVED_VARIABLES.contains(&name) || is_allowed, "{name}");
                 }
             }
         }

@@ -6,9 +6,16 @@ use serde::{Deserialize, Serialize};
 use crate::crd::status::ClusterImages;
 
 /// The level that every version supports.
-pub const FIRST: u32 = 1;
+const FIRST: u32 = 1;
+/// The highest level of 0.5.0.
+const OF_LAST_RELEASE: u32 = 6;
 /// Images of each container that are remembered. The first that was seen is forgotten first.
 const IMAGES_MAX: usize = 16;
+
+/// Whether a node with that highest level has the defaults of 0.5.0: it drops old operations, and its replicator prints all.
+pub fn has_released_defaults(level_max: u32) -> bool {
+    level_max <= OF_LAST_RELEASE
+}
 
 /// A container whose image has a feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

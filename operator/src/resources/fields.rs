@@ -28,10 +28,10 @@ pub struct SpecFieldPresenceRecord {
     pub lost: BTreeSet<String>,
     /// The generation at which the last of them was missed.
     pub lost_at: i64,
-    /// Whether the cluster keeps every operation: false once that has been ended, and none if it never did.
+    /// Whether the pods get `--retain-all`: false once a cap has ended that, and none if they never did.
     pub retains_all: Option<bool>,
-    /// A copy of the report of the restore, which shows whether `bootstrap.archive.erase` was applied. The operator of 0.2.0 removes that
-    /// from the cluster's record.
+    /// A copy of the report of the restore, which operators up to 0.5.0 have stored. It shows whether `bootstrap.archive.erase` was
+    /// applied, if the cluster's record has lost that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<BootstrapRestoreReport>,
 }

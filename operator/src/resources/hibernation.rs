@@ -1,8 +1,8 @@
-//! The progress of a hibernation, as the operator's record stores it. An older operator ignores it, and starts the pods.
+//! The progress of a hibernation, as the operator's record stores it.
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The longest wait for clients or the archiver to stop, and for executors to catch up.

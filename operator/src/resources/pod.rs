@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Map, Value, json};
 
 use super::container::{RUN, container_security, flag_bytes, variable};
+use super::expiry::{self, ExpiryRulesSource};
 use super::meta::{KubeAppComponent, REVISION, digest, pod_metadata, selector};
 use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
@@ -14,7 +15,6 @@ use super::requests::{self, ResourceRequests};
 use super::stopping::{grace_seconds, replicator_lingers_seconds, state_machine_grace_seconds};
 use super::{bootstrap, executor, extras, http_api, state_machine, tls};
 use crate::crd::RaftCluster;
-use crate::crd::expiry::ExpiryRuleSpec;
 use crate::crd::spec::RaftSpec;
 use crate::crd::status::ClusterImages;
 
@@ -29,8 +29,8 @@ const SOCKET: &str = "unix:///run/raftlog/replicator.sock";
 pub const RETAIN_ALL_VARIABLES: [&str; 2] = [NODE_RETAIN_ALL, REPLICATOR_RETAIN_ALL];
 const NODE_RETAIN_ALL: &str = "RAFT_RETAIN_ALL";
 const REPLICATOR_RETAIN_ALL: &str = "REPLICATOR_RETAIN_ALL";
-/// The variable of `--expire`, with a line for each rule.
-pub const EXPIRE_VARIABLE: &str = "RAFT_EXPIRE";
+/// The variables of `--insecure`, for a node and for a replicator.
+pub const INSECURE_VARIABLES: [&str; 2] = ["RAFT_INSECURE", "REPLICATOR_INSECURE"];
 
 /// The settings of a template that a cluster keeps as they are, because a change would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,8 +43,20 @@ pub struct PinnedPodSettings {
     pub restore: bootstrap::RestoreContainerStage,
     /// Whether its nodes get the settings of the HTTP API even without `spec.httpApi`.
     pub http_api: bool,
-    /// Whether its pods are told to forget `--retain-all` if the spec drops operations.
+    /// Whether its pods are told to forget `--retain-all`, which is a cap.
     pub ends_retain_all: bool,
+    /// The defaults that the settings of its replicators are written for.
+    pub replicator: ReplicatorDefaults,
+}
+
+/// The defaults of a version of the replicator. A replicator of 0.5.0 acts alike with the settings for both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicatorDefaults {
+    /// Those of 0.5.0, with the settings that its operator writes: `log` unless the spec names an executor, and no default `--execute-on`.
+    /// Its nodes get the rules of expiry in a variable.
+    Released,
+    /// Those of this version.
+    Current,
 }
 
 impl PinnedPodSettings {
@@ -74,7 +86,12 @@ fn default_template(cluster: &RaftCluster, images: &ClusterImages, defaults: Pod
         certificates: tls::is_wanted(cluster),
         restore: bootstrap::RestoreContainerStage::Due,
         http_api: defaults != PodDefaultsVersion::FIRST,
-        ends_retain_all: defaults != PodDefaultsVersion::FIRST,
+        ends_retain_all: defaults != PodDefaultsVersion::FIRST && cluster.spec.replicator.retention.has_cap(),
+        replicator: if defaults == PodDefaultsVersion::FIRST {
+            ReplicatorDefaults::Released
+        } else {
+            ReplicatorDefaults::Current
+        },
     };
     template_with(cluster, images, kept)
 }
@@ -87,7 +104,25 @@ pub fn template_with(cluster: &RaftCluster, images: &ClusterImages, kept: Pinned
     });
     let revision = digest(&template);
     template["metadata"]["annotations"][REVISION] = json!(revision);
+    set_insecure(&mut template);
     template
+}
+
+/// Leaves it to the access file who may do what, in images of every version. The variables replace those of `spec.env`.
+///
+/// They are no part of the revision. So every new pod has them, whatever its image turns out to be, and neither an upgrade nor a rollback
+/// of the operator restarts pods of 0.5.0, which ignore them.
+fn set_insecure(template: &mut Value) {
+    let containers = template["spec"]["containers"]
+        .as_array_mut()
+        .into_iter()
+        .flatten();
+    let servers =
+        containers.filter(|container| container["name"] == "node" || container["name"] == "replicator");
+    for variables in servers.filter_map(|container| container["env"].as_array_mut()) {
+        variables.retain(|given| INSECURE_VARIABLES.iter().all(|name| given["name"] != *name));
+        variables.extend(INSECURE_VARIABLES.map(|name| variable(name, "true")));
+    }
 }
 
 /// The revision of a template, which its pods have as an annotation.
@@ -150,6 +185,8 @@ fn pod(cluster: &RaftCluster, images: &ClusterImages, kept: PinnedPodSettings) -
     if kept.certificates {
         volumes.extend(tls::volumes(cluster));
     }
+    let expiry = ExpiryRulesSource::of(cluster, kept.replicator);
+    volumes.extend(expiry.volume(cluster).map(|(volume, _)| volume));
     volumes.extend(extras::volumes(cluster));
     put("terminationGracePeriodSeconds", json!(grace));
     if let Some(restore) = bootstrap::container(cluster, images, kept.restore, DATA, &mounts(cluster, "node"))
@@ -225,20 +262,23 @@ fn node(
     }
     environment.extend(end_of_retain_all(cluster, kept, NODE_RETAIN_ALL));
     if spec.allows_erasure() {
-        // Images before 0.4.0 ignore the variable, and cannot erase. They would reject a flag.
         environment.push(variable("RAFT_ALLOW_ERASURE", "true"));
     }
-    environment.extend(expiry_rules(&spec.expire));
+    let expiry = ExpiryRulesSource::of(cluster, kept.replicator);
+    environment.extend(expiry.variables(cluster));
     let mut volume_mounts = mounts(cluster, "node");
+    volume_mounts.extend(expiry.volume(cluster).map(|(_, mount)| mount));
     if kept.certificates {
         environment.extend(tls::node_variables(cluster));
         volume_mounts.extend(tls::node_mounts(cluster));
     }
+    let mut given = spec.env.clone();
+    given.retain(|given| expiry == ExpiryRulesSource::Variable || given.name != expiry::RULES_VARIABLE);
     let mut container = json!({
         "name": "node",
         "image": images.node,
         "imagePullPolicy": spec.image.pull_policy.name(),
-        "env": extras::with_variables(environment, &spec.env),
+        "env": extras::with_variables(environment, &given),
         "ports": [port("client", CLIENT_PORT), port("peer", PEER_PORT), port("node-http", NODE_HTTP_PORT)],
         "resources": spec.resources.node.or_request(requests),
         "volumeMounts": volume_mounts,
@@ -251,35 +291,30 @@ fn node(
     container
 }
 
-/// The variable with the rules of expiry, if there are any. Images before 0.5.0 ignore it, and keep everything.
-fn expiry_rules(rules: &[ExpiryRuleSpec]) -> Option<Value> {
-    let lines: Vec<String> = rules.iter().map(ExpiryRuleSpec::text).collect();
-    // Kubernetes would turn `$$` and `$(NAME)` into another prefix.
-    let escaped = lines.join("\n").replace('$', "$$");
-    (!rules.is_empty()).then(|| variable(EXPIRE_VARIABLE, &escaped))
-}
-
-/// The variable that ends `--retain-all`, if the spec drops operations. Nodes and replicators remember that setting until they are told
-/// that it is false. Only the variable can say so, because the flag of version 0.2.0 has no value. If `spec.env` has the variable, that
-/// decides.
+/// The variable that ends `--retain-all`, if the pods have a cap. Nodes and replicators remember that setting until they are told
+/// that it is false. If `spec.env` has the variable, that decides.
 fn end_of_retain_all(cluster: &RaftCluster, kept: PinnedPodSettings, name: &str) -> Option<Value> {
     let spec = &cluster.spec;
     let is_given = spec.env.iter().any(|given| given.name == name);
-    (kept.ends_retain_all && spec.replicator.retention.drops() && !is_given).then(|| variable(name, "false"))
+    (kept.ends_retain_all && !is_given).then(|| variable(name, "false"))
 }
 
 /// Gives a node or replicator its flags. A version that is too old for one of them does not start, while it would ignore a variable.
 fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<String>) {
-    if cluster.spec.replicator.retention.keeps_all() {
+    if cluster.spec.replicator.retention.retains_all() {
         flags.push("--retain-all".into());
     }
     if !flags.is_empty() {
-        // With this policy, the operator can report why a container rejects its flags. Pods without flags stay as earlier versions created
-        // them.
-        container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
+        // Pods without flags stay as earlier versions created them.
+        report_last_lines(container);
     }
     flags.insert(0, "--id-from-hostname".into());
     container["args"] = json!(flags);
+}
+
+/// Lets the operator see why a container has rejected its settings.
+fn report_last_lines(container: &mut Value) {
+    container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
 }
 
 fn replicator(
@@ -295,7 +330,11 @@ fn replicator(
         variable("REPLICATE_LISTEN", SOCKET),
         variable("REPLICATOR_DATA_DIR", DATA),
     ];
-    environment.extend(executor::environment(&spec.replicator, spec.archive.is_some()));
+    environment.extend(executor::environment(
+        &spec.replicator,
+        spec.archive.is_some(),
+        kept.replicator,
+    ));
     environment.extend([
         variable(
             "REPLICATOR_HTTP_LISTEN",
@@ -326,6 +365,11 @@ fn replicator(
         "readinessProbe": probe("/readyz", REPLICATOR_HTTP_PORT, 2, 2),
     });
     set_arguments(&mut container, cluster, executor::arguments(&spec.replicator));
+    // A replicator may refuse a cap, or to start without an executor, and the operator reports why.
+    let may_refuse = spec.replicator.retention.has_cap() || spec.replicator.executor.is_none();
+    if may_refuse && kept.replicator == ReplicatorDefaults::Current {
+        report_last_lines(&mut container);
+    }
     container
 }
 
@@ -429,6 +473,19 @@ mod tests {
             variable_of(replicator, "REPLICATE_LISTEN").as_deref(),
             Some("unix:///run/raftlog/replicator.sock")
         );
+    }
+
+    #[test]
+    fn servers_are_insecure_whatever_the_spec_says() {
+        let cluster = cluster("env: [{name: RAFT_INSECURE, value: 'false'}]");
+        for template in [template(&cluster, &images()), first_template(&cluster, &images())] {
+            for server in ["node", "replicator"] {
+                let variables = container(&template, server)["env"].as_array().unwrap();
+                let is_insecure = |given: &&Value| given["name"].as_str().unwrap().ends_with("_INSECURE");
+                let found: Vec<Value> = variables.iter().filter(is_insecure).cloned().collect();
+                assert_eq!(found, INSECURE_VARIABLES.map(|name| variable(name, "true")));
+            }
+        }
     }
 
     #[test]
@@ -558,9 +615,28 @@ mod tests {
         let expiring = cluster(
             "expire: [{prefix: jobs/, after: 7d}, {prefix: 'a$(POD_NAME)', after: 1d, atLatest: 2d}]",
         );
-        let template = template(&expiring, &images());
-        let variables = template["spec"]["containers"][0]["env"].as_array().unwrap();
-        assert!(variables.contains(&variable("RAFT_EXPIRE", "jobs/=7d\na$$(POD_NAME)=1d..2d")));
+        let released = first_template(&expiring, &images());
+        let rules = variable_of(container(&released, "node"), "RAFT_EXPIRE");
+        assert_eq!(rules.as_deref(), Some("jobs/=7d\na$$(POD_NAME)=1d..2d"));
+        let record = super::super::record::OperatorClusterRecord::default().resource(&expiring);
+        assert_eq!(
+            record.body.unwrap()["data"]["expire"],
+            "jobs/=7d\na$(POD_NAME)=1d..2d"
+        );
+    }
+
+    #[test]
+    fn rules_of_expiry_are_no_part_of_the_template_and_replace_those_of_a_variable() {
+        const RULE: &str = "expire: [{prefix: jobs/, after: 7d}]";
+        const VARIABLE: &str = "env: [{name: RAFT_EXPIRE, value: a/=1d}]";
+        let of = |spec: &str| template(&cluster(spec), &images());
+        assert_eq!(of(RULE), of("replicas: 3"));
+        let sources = |spec: &str| {
+            ["RAFT_EXPIRE", "RAFT_EXPIRE_FILE"]
+                .map(|name| variable_of(container(&of(spec), "node"), name).is_some())
+        };
+        assert_eq!(sources(VARIABLE), [true, false]);
+        assert_eq!(sources(&format!("{RULE}\n{VARIABLE}")), [false, true]);
     }
 
     #[test]

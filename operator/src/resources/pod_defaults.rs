@@ -31,7 +31,7 @@ impl PodDefaultsVersion {
         annotated().map_or_else(|| Self::of_released_template(template), Self)
     }
 
-    /// The fallback for objects of the two released operators, which stored no generation. Only the second listens on `[::]`.
+    /// The fallback for stored objects that lack the annotation. Only pods with the second defaults listen on `[::]`.
     pub fn of_released_template(template: &Value) -> Self {
         let containers = template.pointer("/spec/containers").and_then(Value::as_array);
         let variables = containers

@@ -1,5 +1,5 @@
 //! The operator's record of a cluster, in a ConfigMap that the RaftCluster owns: how it was formed, which template worked, and its
-//! feature level.
+//! feature level. The ConfigMap also has the [rules of expiry](super::expiry).
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,12 @@ use raftlog_tls::TlsMode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::access::AccessDefault;
 use super::feature_levels::KnownFeatureLevels;
 use super::hibernation::HibernationRecord;
 use super::meta::{KubeAppComponent, metadata};
 use super::pod_defaults::PodDefaultsVersion;
-use super::{DesiredKubeObject, KubeObjectKind, names};
+use super::{DesiredKubeObject, KubeObjectKind, expiry, names};
 use crate::crd::RaftCluster;
 use crate::crd::status::ClusterImages;
 
@@ -70,7 +71,11 @@ pub struct OperatorClusterRecord {
     /// The TLS mode between nodes; none for a cluster without certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<TlsMode>,
-    /// The defaults of pods, for times without a StatefulSet; none in records of released operators.
+    /// Whether the cluster is open while its spec leaves that to the default; none until that is first recorded. An operator of 0.5.0
+    /// drops this field, and opens such a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_default: Option<AccessDefault>,
+    /// The defaults of pods, for times without a StatefulSet; none until they are first recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_defaults: Option<PodDefaultsVersion>,
     /// The feature levels of the cluster and of its images.
@@ -79,6 +84,10 @@ pub struct OperatorClusterRecord {
     /// The hibernation; none while the cluster is awake.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernation: Option<HibernationRecord>,
+    /// With `spec.tls.secretName`: when the first certificate expires that pods have last reported, in seconds since 1970. The operator
+    /// does not read that Secret, and a hibernating cluster reports nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_expires: Option<i64>,
 }
 
 /// The state of the restore of the archive that a cluster was to begin with.
@@ -97,7 +106,7 @@ pub enum BootstrapRestoreState {
     Skipped,
 }
 
-/// The report of `raftctl archive restore --first-start`. Older images report less, or nothing.
+/// The report of `raftctl archive restore --first-start`. Stored records may lack any field.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, expecting = "struct Restored")]
 pub struct BootstrapRestoreReport {
@@ -155,7 +164,8 @@ impl OperatorClusterRecord {
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": metadata(cluster, KubeAppComponent::Node, &name),
-            "data": {KEY: json!(self).to_string()},
+            // Without rules, the key is empty and not absent: server-side apply cannot remove a key that the ConfigMap was created with.
+            "data": {KEY: json!(self).to_string(), expiry::KEY: expiry::rules(cluster)},
         });
         if self.is_restored {
             body["data"][FORMED] = json!("true");
@@ -188,8 +198,10 @@ mod tests {
             is_restored: true,
             has_class_changed: true,
             hibernation: None,
+            certificate_expires: Some(7),
             restore: Some(BootstrapRestoreState::Done(BootstrapRestoreReport::up_to(3))),
             peer_tls: Some(TlsMode::Prefer),
+            access_default: Some(AccessDefault::Open),
             pod_defaults: Some(PodDefaultsVersion::FIRST),
             feature_levels,
         };

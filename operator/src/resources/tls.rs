@@ -41,25 +41,13 @@ pub fn is_wanted(cluster: &RaftCluster) -> bool {
     cluster.spec.tls.is_some() || cluster.spec.access.is_some()
 }
 
-/// Whether the pods of a template read certificates.
+/// Whether the pods of a template read certificates: they have a projected volume with the access file.
 pub fn has_certificates(template: &Value) -> bool {
-    projects(template, "configMap", ACCESS)
-}
-
-/// Whether they read a certificate or a CA that `spec.tls` names.
-pub fn has_files_of_spec(template: &Value) -> bool {
-    has_certificates(template)
-        && (projects(template, "secret", &format!("{OWN}/{CERTIFICATE}"))
-            || projects(template, "configMap", CLIENT_CA))
-}
-
-/// Whether a projected volume has a source of that kind whose first file is `path`.
-fn projects(template: &Value, kind: &str, path: &str) -> bool {
     let volumes = template.pointer("/spec/volumes").and_then(Value::as_array);
     volumes.into_iter().flatten().any(|volume| {
         let sources = volume.pointer("/projected/sources").and_then(Value::as_array);
         let mut paths = sources.into_iter().flatten();
-        paths.any(|source| source[kind]["items"][0]["path"] == path)
+        paths.any(|source| source["configMap"]["items"][0]["path"] == ACCESS)
     })
 }
 
@@ -72,13 +60,7 @@ struct TlsVolumeNames {
 
 impl TlsVolumeNames {
     fn of(cluster: &RaftCluster) -> Self {
-        let free = |name: &str| {
-            let mut name = name.to_owned();
-            while cluster.spec.volumes.iter().any(|volume| volume.name == name) {
-                name.push('x');
-            }
-            name
-        };
+        let free = |name| super::extras::free_volume_name(cluster, name);
         Self {
             peer: free("raftlog-peer"),
             files: free("raftlog-tls"),
@@ -257,17 +239,18 @@ fn ca_map(cluster: &RaftCluster, name: String, cas: &[String]) -> DesiredKubeObj
     config(cluster, name, &json!({CA: cas.concat()}))
 }
 
-/// ConfigMap `demo-access`: the access files, with the present mode between nodes, for the cluster's feature level.
-pub fn access(cluster: &RaftCluster, peers: TlsMode, level: u32) -> DesiredKubeObject {
-    let mut files = json!({ACCESS: access::file(cluster, Some(peers), level), REPLICATOR_ACCESS: access::file(cluster, None, level)});
+/// ConfigMap `demo-access`: the access files, with the present mode between nodes.
+pub fn access(cluster: &RaftCluster, peers: TlsMode) -> DesiredKubeObject {
+    let mut files =
+        json!({ACCESS: access::file(cluster, Some(peers)), REPLICATOR_ACCESS: access::file(cluster, None)});
     // Empty and not absent: server-side apply cannot remove a key that the ConfigMap was created with.
     files[CONSOLE_REJECTION] = json!(access::console_rejection(cluster).unwrap_or_default());
     config(cluster, names::access(&cluster.name_any()), &files)
 }
 
 /// The access file of nodes in such a ConfigMap.
-pub fn access_file_of(config_map: &Value) -> Option<Value> {
-    serde_json::from_str(config_map.get("data")?.get(ACCESS)?.as_str()?).ok()
+pub fn stored_access(config_map: &Value) -> Option<access::StoredAccessFile> {
+    access::StoredAccessFile::parse(config_map.get("data")?.get(ACCESS)?.as_str()?)
 }
 
 fn config(cluster: &RaftCluster, name: String, data: &Value) -> DesiredKubeObject {
@@ -309,7 +292,8 @@ mod tests {
             defaults: PodDefaultsVersion::LATEST,
             certificates: true,
             http_api: true,
-            ends_retain_all: true,
+            ends_retain_all: false,
+            replicator: crate::resources::pod::ReplicatorDefaults::Current,
         };
         pod::template_with(&cluster(spec), &images(), kept)
     }

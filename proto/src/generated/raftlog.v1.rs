@@ -18,7 +18,7 @@ pub enum ErrorReason {
     InvalidOperation = 5,
     /// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
     SessionExpired = 6,
-    /// The session no longer has the answer to this sequence: the operation may have been appended long ago.
+    /// The cluster no longer has the answer to this sequence, or to a repeated change of a schedule: it may have been appended long ago.
     SequenceForgotten = 7,
     /// The session has appended another operation under this sequence, and index in the metadata is its index. Nothing was appended.
     SequenceReused = 8,
@@ -75,7 +75,7 @@ pub enum ErrorReason {
     Unauthenticated = 32,
     /// The client does not have the necessary permission. Nothing was appended.
     Forbidden = 33,
-    /// The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+    /// The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
     /// Nothing was appended.
     FeatureUnavailable = 34,
     /// An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.
@@ -247,17 +247,18 @@ pub struct Header {
     #[prost(fixed64, tag = "3")]
     pub to_member: u64,
     /// The feature level that the sender knows to be committed, whose rules the message follows. A receiver that does not support the level
-    /// ignores the message and does not answer. 0 stands for 1. Messages with snapshots do not carry the level, because the snapshot does.
+    /// ignores the message and does not answer. Messages with snapshots do not carry the level, because the snapshot does.
     #[prost(uint32, tag = "4")]
     pub feature_level: u32,
     /// The sender accepts requests on its port for members, with the identity of the client, if another member forwards them with TLS.
+    /// Always set. Members of version 0.5.0 look for it.
     #[prost(bool, tag = "5")]
     pub accepts_identities: bool,
-    /// The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks.
+    /// The sender's wall clock: Unix time in microseconds. The leader takes the time of operations from these clocks.
     #[prost(fixed64, tag = "6")]
     pub wall_clock_micros: u64,
     /// The clock of the cluster as the sender knows it: that time without the jumps that have not lasted. A new leader continues it. 0 until a
-    /// leader has set it, and from old versions.
+    /// leader has set it.
     #[prost(fixed64, tag = "7")]
     pub trusted_clock_micros: u64,
 }
@@ -374,7 +375,7 @@ pub struct ExecutorStatus {
     /// operation in the state.
     #[prost(message, optional, tag = "8")]
     pub snapshot_failure: ::core::option::Option<ExecutorFailure>,
-    /// What became of the operations up to the replicator's executed index. Absent from old versions.
+    /// What became of the operations up to the replicator's executed index.
     #[prost(message, optional, tag = "9")]
     pub outcomes: ::core::option::Option<ExecutionOutcomes>,
     /// The parked operations that the replicator holds. Absent if it holds none and does not park (--on-failure park).
@@ -499,7 +500,7 @@ pub struct ListParkedResponse {
     #[prost(bool, tag = "4")]
     pub on_leader: bool,
     /// For a selection by indexes: what became of each operation that the replicator is done with, unless that is unknown. EXECUTED does not
-    /// say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers. Empty from version 0.2.0.
+    /// say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers.
     #[prost(map = "uint64, enumeration(ExecutionOutcome)", tag = "5")]
     pub outcomes: ::std::collections::HashMap<u64, i32>,
 }
@@ -622,7 +623,6 @@ impl ExecutionOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ExecutorFailureKind {
-    /// The replicator or its node is of an old version.
     Unspecified = 0,
     /// The state machine, endpoint or command was not reached.
     Unreachable = 1,
@@ -821,10 +821,10 @@ pub struct NodeStatus {
     /// Why changed certificates or access rules are not in force; empty if there is no such problem.
     #[prost(string, tag = "43")]
     pub security_problem: ::prost::alloc::string::String,
-    /// The commit of the source that the node was built from, or "unknown". Empty from version 0.1.0.
+    /// The commit of the source that the node was built from, or "unknown".
     #[prost(string, tag = "44")]
     pub git_commit: ::prost::alloc::string::String,
-    /// Why the node is not ready, for applications that act on it. Empty if it is ready, and from old versions, which only send reason.
+    /// Why the node is not ready, for applications that act on it. Empty if it is ready.
     #[prost(message, repeated, tag = "45")]
     pub not_ready_reasons: ::prost::alloc::vec::Vec<NotReadyReason>,
     /// The node leads, and refuses submissions because its own disk or log is full, or those of too many other members.
@@ -838,7 +838,7 @@ pub struct NodeStatus {
     /// On a leader whose version supports a higher feature level than the cluster's: why it does not raise the level.
     #[prost(message, optional, tag = "49")]
     pub feature_level_wait: ::core::option::Option<FeatureLevelWait>,
-    /// The member keeps all operations (--retain-all).
+    /// The member keeps all operations: it has no cap.
     #[prost(bool, tag = "50")]
     pub retain_all: bool,
     /// The first operation of feature level 3, which has a time and may have a subject; 0 below that level.
@@ -847,26 +847,51 @@ pub struct NodeStatus {
     /// attributes_hash of LoggedOperation, at last_index.
     #[prost(fixed64, tag = "52")]
     pub attributes_hash: u64,
-    /// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
-    /// log has not followed a jump of those clocks. Absent from old versions.
+    /// On a leader: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
+    /// log has not followed a jump of those clocks.
     #[prost(sint64, optional, tag = "53")]
     pub log_time_offset_micros: ::core::option::Option<i64>,
-    /// Absent if the member drops old operations, and from old versions, which have their history in the node's log.
+    /// Absent if the member drops old operations.
     #[prost(message, optional, tag = "54")]
     pub history: ::core::option::Option<HistoryStatus>,
-    /// Absent while the features of level 6 may be used, and from old versions.
-    #[prost(message, optional, tag = "70")]
-    pub feature_gate: ::core::option::Option<FeatureGateStatus>,
-    /// Names, for people, an archiver that is too old for the features that the cluster has used. Empty once a newer archiver has called, or 48
-    /// hours after the last call. Only the leader knows of all archivers.
-    #[prost(string, tag = "71")]
-    pub rejected_archiver: ::prost::alloc::string::String,
-    /// Absent if the node has no --expire and knows of no cutoff, and from old versions.
+    /// For each feature level that archivers support, the latest call that this member has had. An archiver
+    /// below the cluster's level is rejected.
+    #[prost(message, repeated, tag = "200")]
+    pub archiver_calls: ::prost::alloc::vec::Vec<ArchiverCall>,
+    /// Absent if the node has no --expire and knows of no cutoff.
     #[prost(message, optional, tag = "60")]
     pub expiry: ::core::option::Option<ExpiryStatus>,
     /// Only from a leader whose replicator has found a schedule in the log.
     #[prost(message, optional, tag = "80")]
     pub schedules: ::core::option::Option<ScheduleStatus>,
+    /// The volume with the node's data. Absent until it is measured.
+    #[prost(message, optional, tag = "90")]
+    pub volume: ::core::option::Option<VolumeForecast>,
+    /// The time since this node last heard from the leader that it names. Absent on a leader, and in the responses of WatchStatus.
+    #[prost(uint64, optional, tag = "91")]
+    pub leader_contact_milliseconds: ::core::option::Option<u64>,
+    /// The last operation before the cluster got its feature_level. Absent below level 7.
+    #[prost(uint64, optional, tag = "92")]
+    pub feature_level_after: ::core::option::Option<u64>,
+}
+/// How long the space on a volume lasts.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeForecast {
+    /// The size of the volume.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// The free space that new operations can take. The member needs the rest to compress and compact its logs.
+    #[prost(uint64, tag = "2")]
+    pub usable_bytes: u64,
+    /// How fast the data of the process grow. 0 unless they have grown steadily, and by enough to predict when the volume is full.
+    #[prost(uint64, tag = "3")]
+    pub growth_bytes_per_hour: u64,
+    /// The time until the volume is full at that rate. Absent without a rate.
+    #[prost(uint64, optional, tag = "4")]
+    pub seconds_left: ::core::option::Option<u64>,
+    /// The volume is full within four days, or little space is left.
+    #[prost(bool, tag = "5")]
+    pub filling: bool,
 }
 /// The leader's progress in firing schedules.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -936,7 +961,7 @@ pub struct PrefixExpiry {
     /// Absent unless a consumer keeps operations that are old enough from expiring.
     #[prost(message, optional, tag = "11")]
     pub hold: ::core::option::Option<ExpiryHold>,
-    /// The operations that the second age has taken before a consumer had finished them, since this leader began to serve consumers. An
+    /// The operations that the second age has taken before a consumer had finished them, since the prefix got its rule. An
     /// operation counts once for each such consumer.
     #[prost(uint64, tag = "12")]
     pub unfinished_operations: u64,
@@ -944,6 +969,7 @@ pub struct PrefixExpiry {
 /// The consumer that holds a cutoff back the most.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExpiryHold {
+    /// Empty if the executor has parked an operation of the prefix instead or, for a prefix in $schedule/, if a schedule is pending.
     #[prost(string, tag = "1")]
     pub consumer: ::prost::alloc::string::String,
     /// The oldest operation that it keeps from expiring. Clients that may read this operation get its subject that way.
@@ -1025,15 +1051,18 @@ pub struct NotReadyReason {
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
 }
-/// The features of level 6 wait for that level, or for an old archiver.
+/// The latest call of an archiver that a process knows of.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FeatureGateStatus {
-    /// One line, for people, about the old archiver. Empty below feature level 6. Only the leader knows of all archivers.
-    #[prost(string, tag = "1")]
-    pub old_archiver: ::prost::alloc::string::String,
-    /// The flags of this node and its replicator that have no effect meanwhile.
-    #[prost(string, repeated, tag = "2")]
-    pub waiting_flags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+pub struct ArchiverCall {
+    /// Tells people which archiver it is. At most 256 bytes.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The time since the call.
+    #[prost(uint64, tag = "3")]
+    pub age_milliseconds: u64,
+    /// The highest feature level that the archiver supports.
+    #[prost(uint32, tag = "4")]
+    pub feature_level_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FeatureLevelWait {
@@ -1043,7 +1072,7 @@ pub struct FeatureLevelWait {
     /// The member that holds the level back; 0 if none does.
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// What is left of --feature-level-delay.
+    /// With FEATURE_LEVEL_WAIT_KIND_DELAY: what is left of the delay.
     #[prost(uint64, tag = "3")]
     pub remaining_milliseconds: u64,
     /// One line, for people.
@@ -1107,13 +1136,13 @@ pub struct MemberProgress {
     /// The member's replicator cannot execute operations: it is disconnected, or its executor fails.
     #[prost(bool, tag = "9")]
     pub execution_fails: bool,
-    /// How far the member's wall clock is ahead of the leader's. Absent until it has reported it, and for old versions.
+    /// How far the member's wall clock is ahead of the leader's. Absent until it has reported it.
     #[prost(sint64, optional, tag = "10")]
     pub clock_offset_micros: ::core::option::Option<i64>,
-    /// The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions.
+    /// The highest feature level that the member's replicator supports; 0 while it is not connected.
     #[prost(uint32, tag = "11")]
     pub replicator_feature_level: u32,
-    /// The member keeps all operations (--retain-all).
+    /// The member keeps all operations: it has no cap.
     #[prost(bool, tag = "12")]
     pub retain_all: bool,
 }
@@ -1130,29 +1159,45 @@ pub struct ReplicatorStatus {
     pub commit_index: u64,
     #[prost(uint64, tag = "5")]
     pub executed_index: u64,
-    /// Absent until the replicator has reported it, and for replicators of old versions.
+    /// Absent until the replicator has reported it.
     #[prost(message, optional, tag = "6")]
     pub executor: ::core::option::Option<ExecutorStatus>,
-    /// HOST:PORT at which clients reach the replicator. Empty if it is not known, and for replicators of old versions.
+    /// HOST:PORT at which clients reach the replicator. Empty if it is not known.
     #[prost(string, tag = "7")]
     pub client_address: ::prost::alloc::string::String,
-    /// Absent while no committed operation waits for the connected replicator, and from nodes of old versions.
+    /// Absent while no committed operation waits for the connected replicator.
     #[prost(message, optional, tag = "8")]
     pub backlog: ::core::option::Option<ExecutionBacklog>,
-    /// The first operation that clients can read at the replicator: its history is complete from here on. 0 from old versions.
+    /// The first operation that clients can read at the replicator: its history is complete from here on.
     #[prost(uint64, tag = "9")]
     pub first_index: u64,
-    /// The replicator drops no operation (--retain-all).
+    /// The replicator drops no operation.
     #[prost(bool, tag = "10")]
     pub retain_all: bool,
-    /// The highest feature level that the replicator supports. 0 from nodes of old versions, and while the replicator is not connected, unless
-    /// it was of an old version when it last connected.
+    /// The highest feature level that the replicator supports. 0 while it is not connected.
     #[prost(uint32, tag = "11")]
     pub feature_level_max: u32,
     /// The feature level that a version had to support to read the replicator's directory, when the replicator last connected. After a
     /// restore, it may be above the level of the cluster. 0 if it is unknown.
     #[prost(uint32, tag = "12")]
     pub directory_feature_level: u32,
+    /// The volume with the replicator's data, which may be that of the node. Absent while the replicator does not report.
+    #[prost(message, optional, tag = "20")]
+    pub volume: ::core::option::Option<VolumeForecast>,
+    /// The cap in the replicator's flags, when it last connected. It has no effect while retain_all is set.
+    #[prost(message, optional, tag = "13")]
+    pub cap: ::core::option::Option<RetentionCap>,
+}
+/// The limits beyond which a replicator drops its oldest operations. The first that is reached applies. Without any, it keeps a quarter of
+/// its volume, at most 4 GiB.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetentionCap {
+    #[prost(uint64, optional, tag = "1")]
+    pub operations: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub age_milliseconds: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub bytes: ::core::option::Option<u64>,
 }
 /// The committed operations that a replicator has not executed, as its node has observed them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1215,12 +1260,10 @@ impl Role {
 #[repr(i32)]
 pub enum ExpiryObstacleKind {
     Unspecified = 0,
-    /// The cluster is below feature level 6.
+    /// A member has another executor than none, and the feature level is too low for that.
     FeatureLevel = 1,
-    /// A member lacks --retain-all, or has an executor.
+    /// A voter drops old operations. A leader of version 0.5.0 also reports this for any executor but none.
     NoEventStore = 2,
-    /// An archiver that does not support feature level 6 has called recently.
-    OldArchiver = 3,
     /// The leader waits for the report of a replicator.
     NoReplicator = 4,
     /// The disks are still full, although expiry has used its part of their reserves.
@@ -1236,7 +1279,6 @@ impl ExpiryObstacleKind {
             Self::Unspecified => "EXPIRY_OBSTACLE_KIND_UNSPECIFIED",
             Self::FeatureLevel => "EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL",
             Self::NoEventStore => "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE",
-            Self::OldArchiver => "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER",
             Self::NoReplicator => "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR",
             Self::ReserveUsed => "EXPIRY_OBSTACLE_KIND_RESERVE_USED",
         }
@@ -1247,7 +1289,6 @@ impl ExpiryObstacleKind {
             "EXPIRY_OBSTACLE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL" => Some(Self::FeatureLevel),
             "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE" => Some(Self::NoEventStore),
-            "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER" => Some(Self::OldArchiver),
             "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR" => Some(Self::NoReplicator),
             "EXPIRY_OBSTACLE_KIND_RESERVE_USED" => Some(Self::ReserveUsed),
             _ => None,
@@ -1366,6 +1407,10 @@ pub enum NotReadyKind {
     /// Within the election timeout, the node has not heard from a leader or, if it leads, from a majority.
     NoLeader = 6,
     ReplicatorDisconnected = 7,
+    /// The cluster is below the feature levels at which the node serves.
+    FeatureLevel = 8,
+    /// The node and its replicator have different versions.
+    ReplicatorVersion = 9,
 }
 impl NotReadyKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1382,6 +1427,8 @@ impl NotReadyKind {
             Self::NotInConfiguration => "NOT_READY_KIND_NOT_IN_CONFIGURATION",
             Self::NoLeader => "NOT_READY_KIND_NO_LEADER",
             Self::ReplicatorDisconnected => "NOT_READY_KIND_REPLICATOR_DISCONNECTED",
+            Self::FeatureLevel => "NOT_READY_KIND_FEATURE_LEVEL",
+            Self::ReplicatorVersion => "NOT_READY_KIND_REPLICATOR_VERSION",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1397,6 +1444,8 @@ impl NotReadyKind {
             "NOT_READY_KIND_REPLICATOR_DISCONNECTED" => {
                 Some(Self::ReplicatorDisconnected)
             }
+            "NOT_READY_KIND_FEATURE_LEVEL" => Some(Self::FeatureLevel),
+            "NOT_READY_KIND_REPLICATOR_VERSION" => Some(Self::ReplicatorVersion),
             _ => None,
         }
     }
@@ -1409,12 +1458,13 @@ pub enum FeatureLevelWaitKind {
     NoAnswer = 1,
     OldNode = 2,
     NoReplicator = 3,
+    /// Only from a leader of version 0.5.0.
     OldReplicator = 4,
-    /// All members support the level, and --feature-level-delay has not ended.
+    /// Only from a leader of version 0.5.0: all members support the level, and its --feature-level-delay has not ended.
     Delay = 5,
     /// The leader is about to raise the level.
     Raising = 6,
-    /// All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it.
+    /// All members support the level, and RaiseFeatureLevel would raise it.
     Command = 7,
 }
 impl FeatureLevelWaitKind {
@@ -1520,11 +1570,11 @@ pub struct SubmitClientRequestResponse {
     #[prost(bool, tag = "6")]
     pub result_available: bool,
     /// The session had used the sequence before, for the operation at index, and the leader has not compared the bytes of the two: if they
-    /// differ, those of this request are not in the log. Leaders of earlier versions never set it, and such followers drop it.
+    /// differ, those of this request are not in the log.
     #[prost(bool, tag = "7")]
     pub not_compared: bool,
     /// With WAIT_FOR_EXECUTED: whether the leader's replicator gave the operation up (--on-failure skip) instead of executing it. Absent if
-    /// that is unknown, as for a repeated request after a restart or a change of the leader, and from old versions.
+    /// that is unknown, as for a repeated request after a restart or a change of the leader.
     #[prost(bool, optional, tag = "8")]
     pub skipped: ::core::option::Option<bool>,
 }
@@ -1578,8 +1628,7 @@ pub struct SubmitStreamResponse {
     /// With WAIT_FOR_EXECUTED: the operations in runs of which it is unknown whether they were executed or skipped.
     #[prost(message, repeated, tag = "9")]
     pub maybe_skipped: ::prost::alloc::vec::Vec<IndexRun>,
-    /// With WAIT_FOR_EXECUTED: the operations in runs that are in neither list were executed. If this is false, the leader or a node that
-    /// forwards is of an old version, and any of them may have been skipped.
+    /// Set with WAIT_FOR_EXECUTED if there are runs: the operations in them that are in neither list were executed.
     #[prost(bool, tag = "10")]
     pub has_outcomes: bool,
 }
@@ -1708,8 +1757,8 @@ pub struct AppendSubmission {
 /// An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "\_" and "-".
 ///
 /// To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
-/// headers. To cancel it, the data are {"cancel":true}. A server that knows no schedules responds with INVALID_OPERATION, and without the
-/// key "schedules" in error_metadata.
+/// headers. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
+/// "schedules" in error_metadata.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewOperation {
     /// At least 1 byte.
@@ -1719,7 +1768,7 @@ pub struct NewOperation {
     /// "$" are reserved, except those of schedules.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
-    /// Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+    /// Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
     #[prost(btree_map = "string, string", tag = "3")]
     pub headers: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -1825,6 +1874,7 @@ pub mod operations_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -1992,7 +2042,7 @@ pub mod operations_client {
             self.inner.unary(req, path, codec).await
         }
         /// Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-        /// outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+        /// outcome of its own.
         pub async fn append(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendRequest>,
@@ -2063,7 +2113,7 @@ pub mod operations_client {
             self.inner.unary(req, path, codec).await
         }
         /// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-        /// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+        /// status of that member, or fails with FORWARD_BROKEN if it does not answer.
         pub async fn get_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetStatusRequest>,
@@ -2099,6 +2149,7 @@ pub mod operations_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with OperationsServer.
@@ -2140,7 +2191,7 @@ pub mod operations_server {
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
         /// Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-        /// outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+        /// outcome of its own.
         async fn append(
             &self,
             request: tonic::Request<super::AppendRequest>,
@@ -2163,7 +2214,7 @@ pub mod operations_server {
             request: tonic::Request<super::QueryRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status>;
         /// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-        /// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+        /// status of that member, or fails with FORWARD_BROKEN if it does not answer.
         async fn get_status(
             &self,
             request: tonic::Request<super::GetStatusRequest>,
@@ -2641,8 +2692,7 @@ pub struct LoggedOperation {
     /// feature level 3.
     #[prost(fixed64, tag = "10")]
     pub attributes_hash: u64,
-    /// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
-    /// only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
+    /// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it.
     #[prost(string, tag = "11")]
     pub resume_token: ::prost::alloc::string::String,
     /// The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
@@ -2653,6 +2703,10 @@ pub struct LoggedOperation {
     /// It has the term, time, hashes and submission_continues of the last of them, and nothing else.
     #[prost(uint64, tag = "13")]
     pub expired_operations: u64,
+    /// For an operation that a schedule has fired or a state machine has emitted: the ID for deduplication, which comes from its cause, and
+    /// so stays the same if a restored cluster appends the operation again. Opaque; at most 64 bytes. If it is empty, the ID is INDEX-TIME.
+    #[prost(string, tag = "14")]
+    pub derived_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -2669,23 +2723,22 @@ pub struct WatchRequest {
     pub allow_stale: bool,
     /// Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
     /// FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
-    /// OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT. Replicators of earlier
-    /// versions ignore the token and start with index 1; their responses have no resume_token.
+    /// OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT, and so does one from
+    /// a watch with a narrower filter.
     #[prost(string, tag = "4")]
     pub resume_token: ::prost::alloc::string::String,
     /// Without until_current: send a message without operations if there is none to begin with, and whenever nothing was sent for 5 seconds,
-    /// so that proxies keep the stream open. Replicators of earlier versions ignore it.
+    /// so that proxies keep the stream open. Also send one promptly, at a limited rate, when the filter has passed over operations.
     #[prost(bool, tag = "5")]
     pub keep_alive: bool,
     /// The caller archives the log, and may take one of the places that are reserved for archivers.
     #[prost(bool, tag = "6")]
     pub archiver: bool,
-    /// The highest feature level that the archiver supports. Below 6, its call holds back the first use of a feature of level 6 for 48 hours.
-    /// After that first use, it fails with FEATURE_UNAVAILABLE.
+    /// The highest feature level that the archiver supports. If that is below the cluster's level, the watch fails with
+    /// FEATURE_UNAVAILABLE, also if the level rises during the watch.
     #[prost(uint32, tag = "20")]
     pub feature_level_max: u32,
     /// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
-    /// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
     #[prost(string, repeated, tag = "7")]
     pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "8")]
@@ -2717,7 +2770,7 @@ pub struct WatchResponse {
     #[prost(string, tag = "3")]
     pub resume_token: ::prost::alloc::string::String,
     /// No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
-    /// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+    /// the last message is the index to use as unchanged_since. Always present.
     #[prost(uint64, optional, tag = "4")]
     pub searched_through: ::core::option::Option<u64>,
     /// As in ReadResponse.
@@ -2753,7 +2806,6 @@ pub struct ReadRequest {
     #[prost(bool, tag = "3")]
     pub allow_stale: bool,
     /// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
-    /// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
     #[prost(string, repeated, tag = "4")]
     pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "5")]
@@ -2765,7 +2817,7 @@ pub struct ReadRequest {
     #[prost(uint64, tag = "7")]
     pub last: u64,
     /// Begin with the first operation at or after this Unix time in microseconds, but not before from_index. If there is none, begin with the
-    /// next operation. 0: no time. Nodes and replicators of version 0.2.0 ignore it: reject a response without since_index.
+    /// next operation. 0: no time.
     #[prost(uint64, tag = "8")]
     pub since_micros: u64,
     /// Pass over all expired operations, also over those that expire during the call.
@@ -2787,7 +2839,7 @@ pub struct ReadResponse {
     #[prost(uint64, tag = "2")]
     pub commit_index: u64,
     /// No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
-    /// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+    /// the last message is the index to use as unchanged_since. Always present.
     #[prost(uint64, optional, tag = "3")]
     pub searched_through: ::core::option::Option<u64>,
     /// With since_micros: the index at which the call has begun, which is at least 1. Such a call has at least one message. Otherwise 0.
@@ -2853,8 +2905,7 @@ pub struct ListSubjectsRequest {
     /// Also return the latest operation of each subject.
     #[prost(bool, tag = "6")]
     pub with_operations: bool,
-    /// List pending schedules instead of subjects. with_operations has no effect then. Servers of version 0.4.0 ignore it: reject a response
-    /// without lists_schedules.
+    /// List pending schedules instead of subjects. with_operations has no effect then.
     #[prost(enumeration = "ScheduleListing", tag = "7")]
     pub schedules: i32,
 }
@@ -2955,7 +3006,7 @@ pub struct GetLogStatusResponse {
     #[prost(uint64, tag = "6")]
     pub disconnected_milliseconds: u64,
     /// The last operation before those that the replicator holds, and the running hash up to it. 0 if the replicator has dropped no
-    /// operation, and from replicators of earlier versions.
+    /// operation.
     #[prost(uint64, tag = "7")]
     pub dropped_index: u64,
     #[prost(fixed64, tag = "8")]
@@ -2968,13 +3019,13 @@ pub struct GetLogStatusResponse {
     pub commit_attributes_hash: u64,
     #[prost(fixed64, tag = "11")]
     pub dropped_attributes_hash: u64,
-    /// The replicator drops no operation (--retain-all).
+    /// The replicator drops no operation.
     #[prost(bool, tag = "12")]
     pub retain_all: bool,
-    /// The highest feature level that the replicator supports; 0 stands for 1.
+    /// The highest feature level that the replicator supports.
     #[prost(uint32, tag = "13")]
     pub feature_level_max: u32,
-    /// Absent unless the replicator keeps the history in chunks, and from replicators that do not scrub.
+    /// Absent unless the replicator keeps the history in chunks.
     #[prost(message, optional, tag = "14")]
     pub scrub: ::core::option::Option<ScrubStatus>,
 }
@@ -3053,13 +3104,14 @@ pub mod operation_log_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// The committed operations in order, for clients, on any replicator.
     ///
-    /// A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    /// allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    /// A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    /// them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     /// google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     /// so that its next operation is dropped, ends in the same way.
     ///
@@ -3200,7 +3252,7 @@ pub mod operation_log_client {
             self.inner.server_streaming(req, path, codec).await
         }
         /// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-        /// and linearizable. After UNIMPLEMENTED, use Read.
+        /// and linearizable. If a proxy does not pass the call, use Read.
         pub async fn read_many(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadManyRequest>,
@@ -3225,8 +3277,7 @@ pub mod operation_log_client {
                 .insert(GrpcMethod::new("raftlog.v1.OperationLog", "ReadMany"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-        /// UNIMPLEMENTED.
+        /// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is.
         pub async fn list_subjects(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSubjectsRequest>,
@@ -3287,6 +3338,7 @@ pub mod operation_log_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with OperationLogServer.
@@ -3315,7 +3367,7 @@ pub mod operation_log_server {
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
         /// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-        /// and linearizable. After UNIMPLEMENTED, use Read.
+        /// and linearizable. If a proxy does not pass the call, use Read.
         async fn read_many(
             &self,
             request: tonic::Request<super::ReadManyRequest>,
@@ -3326,8 +3378,7 @@ pub mod operation_log_server {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
-        /// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-        /// UNIMPLEMENTED.
+        /// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is.
         async fn list_subjects(
             &self,
             request: tonic::Request<super::ListSubjectsRequest>,
@@ -3349,8 +3400,8 @@ pub mod operation_log_server {
     }
     /// The committed operations in order, for clients, on any replicator.
     ///
-    /// A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    /// allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    /// A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    /// them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     /// google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     /// so that its next operation is dropped, ends in the same way.
     ///
@@ -3712,6 +3763,7 @@ pub mod result_log_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -3833,6 +3885,7 @@ pub mod result_log_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ResultLogServer.
@@ -4037,15 +4090,13 @@ pub struct ConsumerSettings {
     #[prost(string, optional, tag = "8")]
     pub owner: ::core::option::Option<::prost::alloc::string::String>,
     /// A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
-    /// hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
+    /// hours.
     #[prost(uint64, optional, tag = "9")]
     pub attempt_timeout_milliseconds: ::core::option::Option<u64>,
-    /// No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
-    /// ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
+    /// No operation is leased before its time plus this delay. 0 by default, and at most 400 days.
     #[prost(uint64, optional, tag = "10")]
     pub delay_milliseconds: ::core::option::Option<u64>,
-    /// The limits for all workers together. They need feature level 6. Version 0.4.0 ignores them, so a worker must not pull unless the
-    /// response to its declaration repeats its limits.
+    /// The limits for all workers together.
     ///
     /// Maximum number of leases that run at a time. 0, the default: no limit.
     #[prost(uint32, optional, tag = "11")]
@@ -4097,7 +4148,6 @@ pub struct Consumer {
     pub settings: ::core::option::Option<ConsumerSettings>,
     #[prost(message, optional, tag = "3")]
     pub status: ::core::option::Option<ConsumerStatus>,
-    /// Absent in the answers of version 0.3.0.
     #[prost(message, optional, tag = "4")]
     pub causes: ::core::option::Option<ConsumerCauses>,
     /// Only in the answer to a ListConsumersRequest with a subject.
@@ -4171,11 +4221,11 @@ pub struct ConsumerStatus {
     #[prost(uint64, tag = "12")]
     pub served_milliseconds: u64,
     /// How near the oldest pending or scheduled operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be
-    /// dropped at any time, or is gone. 0 with --retain-all, and if there is no such operation.
+    /// dropped at any time, or is gone. 0 without a cap, and if there is no such operation.
     #[prost(double, tag = "13")]
     pub retention_used: f64,
     /// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
-    /// Otherwise 0, and from version 0.3.0.
+    /// Otherwise 0.
     #[prost(uint64, tag = "14")]
     pub next_kept_index: u64,
     /// Like pending, without the operations of parked queues. 0 while the consumer is paused.
@@ -4286,7 +4336,7 @@ pub struct GetConsumerResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListConsumersRequest {
-    /// Only the consumers whose filter has this subject, each with its queue. Version 0.3.0 ignores this, and answers without queues.
+    /// Only the consumers whose filter has this subject, each with its queue.
     #[prost(string, optional, tag = "1")]
     pub subject: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -4386,8 +4436,8 @@ pub struct Acknowledgement {
     /// then shows without counting an attempt.
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
-    /// Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted. Version 0.4.0 and feature
-    /// levels below 6 ignore it, so also set delay_milliseconds to this or to 1 hour, whichever is less.
+    /// Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted.
+    /// delay_milliseconds has no effect then.
     #[prost(uint64, optional, tag = "6")]
     pub postpone_milliseconds: ::core::option::Option<u64>,
 }
@@ -4397,7 +4447,7 @@ pub struct AcknowledgeResponse {
     /// effect.
     #[prost(string, repeated, tag = "1")]
     pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The request has postponements, and the cluster has taken them as such. Otherwise each has counted as a failed attempt.
+    /// The request has postponements. The SDKs of version 0.5.0 log a warning if this is missing.
     #[prost(bool, tag = "2")]
     pub postponed: bool,
 }
@@ -4414,7 +4464,7 @@ pub struct ListQueuesRequest {
     /// 1,000 by default, and at most 10,000.
     #[prost(uint32, tag = "4")]
     pub limit: u32,
-    /// Only failing queues, as ConsumerStatus counts them. Version 0.3.0 ignores this.
+    /// Only failing queues, as ConsumerStatus counts them.
     #[prost(bool, tag = "5")]
     pub failing: bool,
 }
@@ -4461,7 +4511,7 @@ pub struct Queue {
     /// As in Lease.
     #[prost(uint32, tag = "12")]
     pub postponements: u32,
-    /// Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0, and from version 0.4.0.
+    /// Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0.
     #[prost(uint64, tag = "13")]
     pub next_attempt_time_micros: u64,
 }
@@ -4500,7 +4550,7 @@ pub struct DropOperationsRequest {
 pub struct DropOperationsResponse {
     #[prost(uint32, tag = "1")]
     pub queues: u32,
-    /// The indexes of the request that have had an effect. Version 0.3.0 leaves them out.
+    /// The indexes of the request that have had an effect.
     #[prost(uint64, repeated, tag = "2")]
     pub indexes: ::prost::alloc::vec::Vec<u64>,
 }
@@ -4779,11 +4829,11 @@ pub mod consumers_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    /// feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    /// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
     ///
     /// Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     /// once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -4987,8 +5037,8 @@ pub mod consumers_client {
             req.extensions_mut().insert(GrpcMethod::new("raftlog.v1.Consumers", "Pull"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-        /// leases and acknowledgements survive a planned change of leader.
+        /// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+        /// acknowledgements survive a planned change of leader.
         pub async fn acknowledge(
             &mut self,
             request: impl tonic::IntoRequest<super::AcknowledgeRequest>,
@@ -5113,7 +5163,7 @@ pub mod consumers_client {
                 .insert(GrpcMethod::new("raftlog.v1.Consumers", "ResetConsumer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+        /// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume.
         pub async fn pause_consumer(
             &mut self,
             request: impl tonic::IntoRequest<super::PauseConsumerRequest>,
@@ -5199,6 +5249,7 @@ pub mod consumers_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ConsumersServer.
@@ -5240,8 +5291,8 @@ pub mod consumers_server {
             &self,
             request: tonic::Request<super::PullRequest>,
         ) -> std::result::Result<tonic::Response<super::PullResponse>, tonic::Status>;
-        /// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-        /// leases and acknowledgements survive a planned change of leader.
+        /// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+        /// acknowledgements survive a planned change of leader.
         async fn acknowledge(
             &self,
             request: tonic::Request<super::AcknowledgeRequest>,
@@ -5281,7 +5332,7 @@ pub mod consumers_server {
             tonic::Response<super::ResetConsumerResponse>,
             tonic::Status,
         >;
-        /// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+        /// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume.
         async fn pause_consumer(
             &self,
             request: tonic::Request<super::PauseConsumerRequest>,
@@ -5306,8 +5357,7 @@ pub mod consumers_server {
             tonic::Status,
         >;
     }
-    /// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    /// feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    /// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
     ///
     /// Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     /// once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -6019,7 +6069,8 @@ pub struct EraseRequest {
     pub prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, repeated, tag = "3")]
     pub indexes: ::prost::alloc::vec::Vec<u64>,
-    /// Only operations from before this Unix time in microseconds.
+    /// Only operations from before this Unix time in microseconds, also by their header original-time. A schedule stays if it is due at
+    /// that time or later, unless it was cancelled or replaced.
     #[prost(uint64, optional, tag = "4")]
     pub before_micros: ::core::option::Option<u64>,
     /// Only operations up to this index, which the log has reached. Only a dry run may leave it out, and then gets the commit index.
@@ -6028,17 +6079,23 @@ pub struct EraseRequest {
     /// Check the request and find its range, but erase nothing.
     #[prost(bool, tag = "6")]
     pub dry_run: bool,
+    /// Accept what is probably a slip: a prefix that ends inside a name, such as customers/7, or a time more than an hour ahead.
+    #[prost(bool, tag = "7")]
+    pub force: bool,
+    /// Do not search the operations after before_micros for an earlier original-time.
+    #[prost(bool, tag = "8")]
+    pub ignore_original_time: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseResponse {
-    /// The index of the $erase operation; 0 after a dry run. If selected schedules have fired after through, further $erase operations select
-    /// the fired operations, and this is the index of the last.
+    /// The index of the $erase operation; 0 after a dry run. Further $erase operations may select old imports, cancelled or replaced
+    /// schedules, and what selected schedules have fired after through. Then this is the index of the last.
     #[prost(uint64, tag = "1")]
     pub index: u64,
     /// The first operation that is selected, which may be a stub already; 0 if there is none.
     #[prost(uint64, tag = "2")]
     pub first_index: u64,
-    /// No later operation is selected. With before_micros, it may be below the value in the request.
+    /// No later operation is selected, except for imports. With before_micros, it may be below the value in the request.
     #[prost(uint64, tag = "3")]
     pub through: u64,
     /// The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches.
@@ -6047,6 +6104,9 @@ pub struct EraseResponse {
     /// The log may have schedules. Those of the selected subjects are selected too.
     #[prost(bool, tag = "5")]
     pub has_schedules: bool,
+    /// After a dry run with before_micros: the first settings that are selected because their schedules were cancelled or replaced.
+    #[prost(uint64, repeated, tag = "6")]
+    pub withdrawn_settings: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetErasureRequest {
@@ -6067,6 +6127,23 @@ pub struct GetErasureResponse {
     pub done: bool,
     #[prost(message, repeated, tag = "3")]
     pub members: ::prost::alloc::vec::Vec<MemberErasure>,
+    /// Absent unless this cluster was restored or recovered.
+    #[prost(message, optional, tag = "4")]
+    pub predecessor: ::core::option::Option<ErasurePredecessor>,
+}
+/// The cluster from which this one was restored or recovered. Its archive may have erasures that this log lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ErasurePredecessor {
+    #[prost(fixed64, tag = "1")]
+    pub cluster_id: u64,
+    /// The last operation that this cluster has taken over, and its running hash here.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(fixed64, tag = "3")]
+    pub running_hash: u64,
+    /// The restore may have erased operations whose erasure is not in this log.
+    #[prost(bool, tag = "4")]
+    pub restore_may_have_erased: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberErasure {
@@ -6080,6 +6157,12 @@ pub struct MemberErasure {
     /// One line for people, unless the member is done. Its wording may change.
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
+    /// An archiver has called the member, or the member was restored from an archive. So an archive may have the data.
+    #[prost(bool, tag = "5")]
+    pub knows_archive: bool,
+    /// Those archives whose archivers have named them, as in ExportConsumersRequest. An empty name stands for any that the member could not store.
+    #[prost(string, repeated, tag = "6")]
+    pub archives: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -6126,6 +6209,7 @@ pub mod erasures_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -6269,6 +6353,7 @@ pub mod erasures_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ErasuresServer.
@@ -6538,7 +6623,10 @@ pub struct HistoryQuestion {
     pub to_index: u64,
     #[prost(oneof = "history_question::Selection", tags = "3, 4")]
     pub selection: ::core::option::Option<history_question::Selection>,
-    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7, 8, 9, 10, 11, 12, 15")]
+    #[prost(
+        oneof = "history_question::Wanted",
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 21, 22, 15"
+    )]
     pub wanted: ::core::option::Option<history_question::Wanted>,
 }
 /// Nested message and enum types in `HistoryQuestion`.
@@ -6574,9 +6662,16 @@ pub mod history_question {
         /// The replicator's cutoffs, as HistoryPart.cutoffs, if it belongs to the cluster with this ID. Selection and indexes do not matter.
         #[prost(fixed64, tag = "11")]
         CutoffsInCluster(u64),
-        /// The operations from from_index on that schedules have fired which the $erase at to_index selects, as HistoryPart.indexes.
-        #[prost(bool, tag = "12")]
-        FiredBeforeErasure(bool),
+        /// The operations from from_index to to_index to which schedules have copied what the $erase at this index selects, as
+        /// HistoryPart.indexes.
+        #[prost(uint64, tag = "12")]
+        FiredBeforeErasure(u64),
+        /// The cancelled or replaced settings in the range that this erasure by time selects, as HistoryPart.indexes.
+        #[prost(message, tag = "21")]
+        WithdrawnSettings(super::EraseRequest),
+        /// The operations in the range that it selects by their header original-time, in the same form.
+        #[prost(message, tag = "22")]
+        OldImports(super::EraseRequest),
         /// The outcomes of these operations, as HistoryPart.schedule_outcomes, once they are committed. Selection and range do not matter.
         #[prost(message, tag = "15")]
         ScheduleOutcomes(super::ScheduleOperations),
@@ -6621,7 +6716,7 @@ pub struct HistoryPart {
     /// A JSON object with the last expired index of each prefix. Empty if there is none.
     #[prost(bytes = "bytes", tag = "7")]
     pub cutoffs: ::prost::bytes::Bytes,
-    /// With range, the settings of schedules that the erasure has to select too. Otherwise fired operations.
+    /// With range, the settings of schedules that the erasure has to select too. Otherwise the operations that were found.
     #[prost(uint64, repeated, tag = "8")]
     pub indexes: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, repeated, tag = "15")]
@@ -6641,6 +6736,9 @@ pub struct ScheduleOperationOutcome {
     pub due_time_micros: u64,
     #[prost(bool, tag = "2")]
     pub cancelled: bool,
+    /// Operations that the outcome depends on may have expired or been erased since, so an earlier response may have been another.
+    #[prost(bool, tag = "3")]
+    pub may_have_changed: bool,
 }
 /// Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6665,6 +6763,9 @@ pub struct CopiedOperations {
     /// that was asked for.
     #[prost(map = "string, uint64", tag = "7")]
     pub cutoffs: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// Instead of operations: the source lacks the first that was asked for, and keeps all after this one.
+    #[prost(message, optional, tag = "8")]
+    pub source_base: ::core::option::Option<Place>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnHistoryRequest {
@@ -6694,9 +6795,9 @@ pub struct ConsumerCall {
     /// The leader's commit index when the call arrived. The answer takes the operations up to it into account.
     #[prost(uint64, tag = "3")]
     pub commit_index: u64,
-    /// The memory limits and volumes of all members suffice for a pool of this many open queues. Absent from old versions.
-    #[prost(uint32, optional, tag = "30")]
-    pub affordable_pool_size: ::core::option::Option<u32>,
+    /// The memory limits and volumes of all members suffice for a pool of this many open queues.
+    #[prost(uint32, tag = "30")]
+    pub affordable_pool_size: u32,
     #[prost(
         oneof = "consumer_call::Request",
         tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
@@ -6758,7 +6859,7 @@ pub struct ConsumerCaller {
     /// All names of the client's certificate, each in the form of name.
     #[prost(string, repeated, tag = "7")]
     pub certificate_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Those of them to which a rule gives consume, read or admin. Empty below feature level 5.
+    /// Those of them to which a rule gives consume, read or admin.
     #[prost(string, repeated, tag = "8")]
     pub names_in_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -6848,7 +6949,7 @@ pub struct LookUpSubjectsResponse {
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 30, 31"
+        tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24, 31, 32, 33"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -6860,8 +6961,6 @@ pub mod replicate_log_request {
         Hello(super::NodeHello),
         #[prost(message, tag = "2")]
         Start(super::Start),
-        #[prost(message, tag = "3")]
-        Feed(super::Feed),
         #[prost(message, tag = "4")]
         ReadIndex(super::ReadIndexAnswer),
         #[prost(message, tag = "5")]
@@ -6888,12 +6987,16 @@ pub mod replicate_log_request {
         SealHistory(super::SealHistory),
         #[prost(message, tag = "24")]
         Copied(super::CopiedOperations),
-        /// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
-        #[prost(bool, tag = "30")]
-        RejectOldArchivers(bool),
         /// Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation.
         #[prost(bytes, tag = "31")]
         Cutoffs(::prost::bytes::Bytes),
+        /// The cluster's feature level, which archivers have to support. No operation that the replicator knows to be committed has a higher
+        /// level. It precedes the commit index of any operation that follows a raise, and does not hold for copied operations that follow it.
+        #[prost(uint32, tag = "32")]
+        FeatureLevel(u32),
+        /// The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0.
+        #[prost(uint64, tag = "33")]
+        StateSnapshot(u64),
     }
 }
 /// The first message of the stream.
@@ -6908,10 +7011,6 @@ pub struct NodeHello {
     /// Set if the cluster was recovered from another cluster and continues its operations.
     #[prost(message, optional, tag = "4")]
     pub parent: ::core::option::Option<Parent>,
-    /// 0: an old version, to which the replicator sends neither Results nor ExecutorStatus. 1: the node supports both. 2: the node also sends
-    /// Leading to a replicator that executes on the leader only.
-    #[prost(uint32, tag = "5")]
-    pub protocol_version: u32,
     /// With a parent: the last operation before the log of the node. If the clusters part inside a hole, the replicator ends that hole here.
     #[prost(message, optional, tag = "6")]
     pub log_start: ::core::option::Option<Place>,
@@ -6939,6 +7038,9 @@ pub struct Start {
     /// stream or a later one.
     #[prost(bool, tag = "7")]
     pub snapshot_follows: bool,
+    /// The replicator is new or was emptied, and copies the operations up to this index, which a snapshot covers; otherwise 0.
+    #[prost(uint64, tag = "9")]
+    pub new_member_after: u64,
     #[prost(oneof = "start::Action", tags = "1, 2, 3, 5, 8")]
     pub action: ::core::option::Option<start::Action>,
 }
@@ -6959,25 +7061,12 @@ pub mod start {
         /// in chunks. The node continues with the operation after the snapshot.
         #[prost(message, tag = "5")]
         Restore(super::Snapshot),
-        /// The replicator has no operation, and the history of its member begins after this position. Only sent after SealHistory.
+        /// The history of the replicator's member begins after this position, so it drops what it has. Only sent after SealHistory.
         #[prost(message, tag = "8")]
         BeginAfter(super::Place),
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Feed {
-    /// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
-    #[prost(message, repeated, tag = "1")]
-    pub operations: ::prost::alloc::vec::Vec<ReplicatedOperation>,
-    /// The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
-    /// stream.
-    #[prost(uint64, tag = "2")]
-    pub commit_index: u64,
-    /// The trace contexts of these operations.
-    #[prost(message, repeated, tag = "3")]
-    pub traces: ::prost::alloc::vec::Vec<OperationTrace>,
-}
-/// Instead of Feed, if the response headers of the stream contain raftlog-packed-feed. It has the same meaning, and costs less CPU time.
+/// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PackedFeed {
     /// The entries with the operations, as in packed_entries of AppendEntriesRequest, but without sessions and idempotency keys. Each has an
@@ -6987,35 +7076,16 @@ pub struct PackedFeed {
     /// The first operation that is fed. The replicator already has earlier operations of the first entry.
     #[prost(uint64, tag = "2")]
     pub first_index: u64,
-    /// As in Feed.
+    /// The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
+    /// stream.
     #[prost(uint64, tag = "3")]
     pub commit_index: u64,
+    /// The trace contexts of these operations.
     #[prost(message, repeated, tag = "4")]
     pub traces: ::prost::alloc::vec::Vec<OperationTrace>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReplicatedOperation {
-    #[prost(uint64, tag = "1")]
-    pub index: u64,
-    #[prost(uint64, tag = "2")]
-    pub term: u64,
-    /// Running hash over all operations up to and including this operation.
-    #[prost(fixed64, tag = "3")]
-    pub running_hash: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub data: ::prost::bytes::Bytes,
-    /// As in LoggedOperation. An operation has the following fields exactly if this is not 0.
-    #[prost(fixed64, tag = "5")]
-    pub attributes_hash: u64,
-    #[prost(fixed64, tag = "6")]
-    pub time_micros: u64,
-    #[prost(bytes = "bytes", tag = "7")]
-    pub submitter: ::prost::bytes::Bytes,
-    /// Subject and headers, in the encoding of the log on disk.
-    #[prost(bytes = "bytes", tag = "8")]
-    pub envelope: ::prost::bytes::Bytes,
-    #[prost(bool, tag = "9")]
-    pub submission_continues: bool,
+    /// A restore has written the operations up to this index. Entries cannot mark tombstones, so there their content does.
+    #[prost(uint64, tag = "5")]
+    pub restored_through: u64,
 }
 /// Requests a snapshot of the state machine, at an executed index that the replicator chooses. A later request replaces an earlier
 /// request.
@@ -7105,7 +7175,7 @@ pub struct Leading {
     pub execute_after: u64,
 }
 /// The committed set of operations that are parked, dropped or skipped. It belongs to the Leading that follows, and to later ones until the
-/// next CommittedParking. Sent only to replicators that support feature level 3.
+/// next CommittedParking.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommittedParking {
     /// In the encoding of snapshots. Absent below feature level 3, where the set is not replicated.
@@ -7131,10 +7201,10 @@ pub struct ParkingReport {
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
-/// Lets the leader's replicator serve consumers, from feature level 4 on. An epoch lasts from begin until end, or the end of the stream.
+/// Lets the leader's replicator serve consumers. An epoch lasts from begin until end, or the end of the stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersControl {
-    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7, 9, 8, 10")]
+    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11")]
     pub event: ::core::option::Option<consumers_control::Event>,
 }
 /// Nested message and enum types in `ConsumersControl`.
@@ -7158,19 +7228,18 @@ pub mod consumers_control {
         Handover(bool),
         #[prost(bool, tag = "6")]
         End(bool),
-        /// The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
-        /// comes before begin, or when the level is raised, and then every few seconds.
+        /// The time of the log, as Unix time in microseconds. It comes before begin, and then every few seconds.
         #[prost(uint64, tag = "7")]
         LogTimeMicros(u64),
-        /// Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet.
+        /// The first request comes before begin, unless the log cannot have a cutoff yet.
         #[prost(message, tag = "9")]
         ReviewExpiry(super::ExpiryReviewRequest),
-        /// Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes.
-        #[prost(uint64, tag = "8")]
-        OpenGateLogTimeMicros(u64),
         /// The response to a ScheduleBatch of the current epoch.
         #[prost(message, tag = "10")]
         SchedulesSettled(super::ScheduleBatchResponse),
+        /// How waits have to be corrected for wrong clocks. It comes before a log_time_micros if it has changed. Empty means not at all.
+        #[prost(bytes, tag = "11")]
+        ClockCorrections(::prost::bytes::Bytes),
     }
 }
 /// What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
@@ -7182,7 +7251,7 @@ pub struct ConsumersCheckpoint {
     /// At most 1 MiB, in the encoding of the log.
     #[prost(bytes = "bytes", tag = "2")]
     pub changes: ::prost::bytes::Bytes,
-    /// The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked.
+    /// The end of the answer to handover, which may have no changes. A replicator that stops sends it unasked.
     #[prost(bool, tag = "3")]
     pub last: bool,
     /// Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it.
@@ -7215,6 +7284,9 @@ pub struct ExpiryReviewRequest {
     /// The cutoffs that members have reported, encoded like HistoryPart.cutoffs.
     #[prost(bytes = "bytes", tag = "8")]
     pub member_cutoffs: ::prost::bytes::Bytes,
+    /// As in ConsumersControl.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub clock_corrections: ::prost::bytes::Bytes,
 }
 #[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7270,7 +7342,7 @@ pub struct ScheduleBatchCursor {
     #[prost(uint64, tag = "3")]
     pub index: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScheduleBatchResponse {
     /// The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded.
     #[prost(uint64, tag = "1")]
@@ -7281,6 +7353,9 @@ pub struct ScheduleBatchResponse {
     /// The last operation in the node's log at that time, which may be uncommitted.
     #[prost(uint64, tag = "3")]
     pub last_index: u64,
+    /// As in ConsumersControl.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub clock_corrections: ::prost::bytes::Bytes,
 }
 /// The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
 /// them. A later request replaces an earlier request. Sent only after a Progress with last_output.
@@ -7307,7 +7382,7 @@ pub struct EmittedOutputs {
 pub struct ReplicateLogResponse {
     #[prost(
         oneof = "replicate_log_response::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 20, 21, 22, 23, 24, 25, 30"
     )]
     pub message: ::core::option::Option<replicate_log_response::Message>,
 }
@@ -7339,25 +7414,30 @@ pub mod replicate_log_response {
         Outputs(super::EmittedOutputs),
         #[prost(message, tag = "23")]
         Expiry(super::ExpiryReviewResponse),
-        /// Only if the request headers of the stream contain raftlog-archiver-calls.
         #[prost(message, tag = "24")]
         ArchiverCall(super::ArchiverCall),
         /// Only during an epoch of consumers, and once the log has a schedule.
         #[prost(message, tag = "25")]
         Schedules(super::ScheduleBatch),
+        /// Sent when it has changed, at most twice a second.
+        #[prost(message, tag = "30")]
+        Volume(super::VolumeUsage),
     }
 }
-/// The latest call of an archiver that a process knows of.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ArchiverCall {
-    /// The archiver does not support feature level 6.
-    #[prost(bool, tag = "1")]
-    pub old: bool,
-    /// Tells people which archiver it is. At most 256 bytes.
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
+/// The volume with a replicator's directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeUsage {
+    /// Its size, and the bytes on it that processes can still use.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub free_bytes: u64,
+    /// The size of the chunks and of the index of subjects.
     #[prost(uint64, tag = "3")]
-    pub age_milliseconds: u64,
+    pub history_bytes: u64,
+    /// The size of the log after the chunks.
+    #[prost(uint64, tag = "4")]
+    pub log_bytes: u64,
 }
 /// The answer to ResultsWanted. At most 1 MiB in total, unless a single result is longer.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7379,8 +7459,7 @@ pub struct OperationResult {
     /// Whether the operation was given up instead of executed; absent if that is unknown.
     #[prost(bool, optional, tag = "4")]
     pub skipped: ::core::option::Option<bool>,
-    /// Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed, and
-    /// from old versions.
+    /// Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed.
     #[prost(enumeration = "ExecutionOutcome", optional, tag = "5")]
     pub not_executed: ::core::option::Option<i32>,
 }
@@ -7422,24 +7501,23 @@ pub struct Position {
     /// The TCP port at which the replicator serves clients.
     #[prost(uint32, tag = "9")]
     pub client_port: u32,
-    /// The highest feature level that the replicator supports; 0 stands for 1.
-    #[prost(uint32, tag = "10")]
-    pub feature_level_max: u32,
-    /// The replicator drops no operation (--retain-all).
-    #[prost(bool, tag = "11")]
-    pub retain_all: bool,
     /// The replicator must not skip operations by restoring a snapshot, as long as its node runs.
     #[prost(bool, tag = "12")]
     pub executes_all: bool,
     /// The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
     #[prost(bool, tag = "13")]
     pub awaits_snapshot: bool,
-    /// It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either.
-    #[prost(bool, tag = "14")]
-    pub has_promised: bool,
     /// As in ReplicatorStatus.
     #[prost(uint32, tag = "15")]
     pub directory_feature_level: u32,
+    #[prost(message, optional, tag = "16")]
+    pub cap: ::core::option::Option<RetentionCap>,
+    /// The log begins after this operation.
+    #[prost(message, optional, tag = "17")]
+    pub base: ::core::option::Option<Place>,
+    /// With awaits_snapshot: the log lacks this operation, which the executor needs, so only a snapshot that covers it helps; otherwise 0.
+    #[prost(uint64, tag = "18")]
+    pub lacking_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
@@ -7456,10 +7534,10 @@ pub struct Progress {
     /// is its own term.
     #[prost(uint64, tag = "5")]
     pub leading_term: u64,
-    /// The first operation in the log, or the next if the log is empty. 0 from old versions.
+    /// The first operation in the log, or the next if the log is empty.
     #[prost(uint64, tag = "6")]
     pub first_index: u64,
-    /// The replicator's disk is full. With retain_all, its node then counts as full.
+    /// The replicator's disk is full. If it keeps its history, its node then counts as full.
     #[prost(bool, tag = "7")]
     pub disk_full: bool,
     /// The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown.
@@ -7477,11 +7555,14 @@ pub struct Progress {
     /// Present once the replicator's promise to keep all operations is on its disk.
     #[prost(message, optional, tag = "12")]
     pub history: ::core::option::Option<KeptHistory>,
+    /// Expiry frees the operations up to this index only once a snapshot of the state machine covers them; otherwise 0.
+    #[prost(uint64, tag = "13")]
+    pub wanted_snapshot_index: u64,
 }
-/// Feature level 5 is committed, so a replicator with --retain-all stores its history in chunks. Sent once on each stream.
+/// Feature level 5 is committed, so the replicator stores its history in chunks. Sent once on each stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SealHistory {
-    /// The node has --retain-all.
+    /// The node has --retain-all, so the replicator drops nothing even if it has a cap.
     #[prost(bool, tag = "1")]
     pub retain_all: bool,
 }
@@ -7592,11 +7673,16 @@ pub mod replicator_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
     /// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    ///
+    /// A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+    /// request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+    /// version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
     #[derive(Debug, Clone)]
     pub struct ReplicatorClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -7904,6 +7990,7 @@ pub mod replicator_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ReplicatorServer.
@@ -8003,6 +8090,10 @@ pub mod replicator_server {
     }
     /// For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
     /// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+    ///
+    /// A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+    /// request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+    /// version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
     #[derive(Debug)]
     pub struct ReplicatorServer<T> {
         inner: Arc<T>,
@@ -8526,15 +8617,6 @@ pub mod replicator_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportArchiverRequest {
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<Header>,
-    #[prost(message, optional, tag = "2")]
-    pub call: ::core::option::Option<ArchiverCall>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportArchiverResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadResultsRequest {
     #[prost(message, optional, tag = "1")]
@@ -8645,8 +8727,8 @@ pub struct AppendEntriesRequest {
     /// The trace contexts of operations in entries.
     #[prost(message, repeated, tag = "13")]
     pub traces: ::prost::alloc::vec::Vec<OperationTrace>,
-    /// Further entries after those in entries, all of them operations. A leader encodes them once for all followers, and uses this field only
-    /// if the response headers of the stream contain raftlog-packed-operations. Little-endian, for each entry: term u64, operation_index u64,
+    /// Further entries after those in entries, all of them operations. A leader encodes them once for all followers. Little-endian, for each
+    /// entry: term u64, operation_index u64,
     /// running_hash u64, sequence u64, acknowledged_through u64, length of client_id u16, length of data u32, client_id, data.
     #[prost(bytes = "bytes", tag = "14")]
     pub packed_operations: ::prost::bytes::Bytes,
@@ -8654,6 +8736,10 @@ pub struct AppendEntriesRequest {
     /// little-endian), and its encoding in the log on disk.
     #[prost(bytes = "bytes", tag = "15")]
     pub packed_entries: ::prost::bytes::Bytes,
+    /// The errors of the log time that the leader knows of, for the next leader, or empty. Pairs of the log time at which an error was noticed
+    /// and its size, both in microseconds as little-endian u64: six leaps, the jump that the log time has not followed yet, and its lead.
+    #[prost(bytes = "bytes", tag = "16")]
+    pub clock_jumps: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadAnswer {
@@ -8705,10 +8791,10 @@ pub struct AppendEntriesResponse {
     /// The follower's replicator cannot execute operations: it is disconnected, or its executor fails.
     #[prost(bool, tag = "13")]
     pub execution_fails: bool,
-    /// The highest feature level that the follower's replicator supports; 0 while it is not connected, and from old versions.
+    /// The highest feature level that the follower's replicator supports; 0 while it is not connected.
     #[prost(uint32, tag = "14")]
     pub replicator_feature_level: u32,
-    /// The follower keeps its whole log (--retain-all).
+    /// The follower keeps its history.
     #[prost(bool, tag = "15")]
     pub retain_all: bool,
     /// With retain_all: the follower's log on disk begins after this log index.
@@ -8725,12 +8811,15 @@ pub struct AppendEntriesResponse {
     /// uncommitted. 0 from versions without such a reserve.
     #[prost(uint64, tag = "19")]
     pub reserved_bytes: u64,
-    /// The sender's replicator has last reported another executor than none, so the leader refuses erasures.
+    /// The sender's replicator has last reported another executor than none. A leader that does not know the field executor reads this.
     #[prost(bool, tag = "20")]
     pub has_executor: bool,
-    /// The follower's memory limits and volumes suffice for a pool of this many open queues. Absent from old versions.
+    /// The follower's memory limits and volumes suffice for a pool of this many open queues.
     #[prost(uint32, optional, tag = "21")]
     pub affordable_pool_size: ::core::option::Option<u32>,
+    /// The executor that the follower's replicator has last reported.
+    #[prost(enumeration = "FollowerExecutor", tag = "22")]
+    pub executor: i32,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8814,7 +8903,7 @@ pub mod install_snapshot_request {
         Data(super::SnapshotPart),
     }
 }
-/// A member with --retain-all copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
+/// A member that keeps its history copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
 /// these facts yet.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryOffer {
@@ -8831,6 +8920,9 @@ pub struct HistoryOffer {
     pub parent: ::core::option::Option<Parent>,
     #[prost(uint64, tag = "5")]
     pub executed_by_parent: u64,
+    /// The cluster's committed feature level; 0 if the leader does not state it.
+    #[prost(uint32, tag = "6")]
+    pub feature_level: u32,
 }
 /// Identifies a snapshot. Snapshots with equal manifests are equal, so that a receiver can continue with the data that it already has.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8905,6 +8997,45 @@ pub mod install_snapshot_response {
         Refused(Refused),
     }
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FollowerExecutor {
+    /// The follower states only has_executor.
+    Unspecified = 0,
+    /// The replicator has not reported since the start of the node.
+    Unknown = 1,
+    None = 2,
+    /// The default executor, or log.
+    Log = 3,
+    /// An executor that may keep data outside the log, so the leader refuses erasures.
+    Other = 4,
+}
+impl FollowerExecutor {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FOLLOWER_EXECUTOR_UNSPECIFIED",
+            Self::Unknown => "FOLLOWER_EXECUTOR_UNKNOWN",
+            Self::None => "FOLLOWER_EXECUTOR_NONE",
+            Self::Log => "FOLLOWER_EXECUTOR_LOG",
+            Self::Other => "FOLLOWER_EXECUTOR_OTHER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FOLLOWER_EXECUTOR_UNSPECIFIED" => Some(Self::Unspecified),
+            "FOLLOWER_EXECUTOR_UNKNOWN" => Some(Self::Unknown),
+            "FOLLOWER_EXECUTOR_NONE" => Some(Self::None),
+            "FOLLOWER_EXECUTOR_LOG" => Some(Self::Log),
+            "FOLLOWER_EXECUTOR_OTHER" => Some(Self::Other),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
 pub mod raft_client {
@@ -8914,6 +9045,7 @@ pub mod raft_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -9223,31 +9355,6 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("raftlog.v1.Raft", "ForwardQuery"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
-        pub async fn report_archiver(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReportArchiverRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReportArchiverResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftlog.v1.Raft/ReportArchiver",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftlog.v1.Raft", "ReportArchiver"));
-            self.inner.unary(req, path, codec).await
-        }
     }
 }
 /// Generated server implementations.
@@ -9259,6 +9366,7 @@ pub mod raft_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
@@ -9353,17 +9461,6 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::ForwardQueryRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not support the method"))
-        }
-        /// Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
-        async fn report_archiver(
-            &self,
-            request: tonic::Request<super::ReportArchiverRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReportArchiverResponse>,
-            tonic::Status,
-        > {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
@@ -9844,51 +9941,6 @@ pub mod raft_server {
                     };
                     Box::pin(fut)
                 }
-                "/raftlog.v1.Raft/ReportArchiver" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReportArchiverSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::UnaryService<super::ReportArchiverRequest>
-                    for ReportArchiverSvc<T> {
-                        type Response = super::ReportArchiverResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReportArchiverRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::report_archiver(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReportArchiverSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -9967,6 +10019,9 @@ pub struct ExportConsumersRequest {
     /// If the node no longer has it, the response is the first page of its current revision.
     #[prost(uint64, optional, tag = "11")]
     pub revision: ::core::option::Option<u64>,
+    /// The caller's archive, which the node remembers for GetErasure: its URL, and " at HOST" if that needs an endpoint. Never credentials.
+    #[prost(string, tag = "21")]
+    pub archive: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportConsumersResponse {
@@ -10024,7 +10079,8 @@ pub struct ChangeMembershipRequest {
     pub changes: ::prost::alloc::vec::Vec<MembershipChange>,
     /// Also promote a learner that has not caught up or is not ready, and make a change after which no majority of the voters responds.
     /// Without force these are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is
-    /// refused with NOT_CAUGHT_UP even with force.
+    /// refused with NOT_CAUGHT_UP even with force. Force also promotes a learner whose executor or cap differs from those of the voters, which
+    /// is otherwise refused with INVALID_CHANGE.
     #[prost(bool, tag = "3")]
     pub force: bool,
     /// Only check the change, and return the configuration that it would lead to.
@@ -10132,6 +10188,7 @@ pub mod cluster_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -10372,7 +10429,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("raftlog.v1.Cluster", "WatchStatus"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+        /// Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
         /// hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
         pub async fn raise_feature_level(
             &mut self,
@@ -10450,7 +10507,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("raftlog.v1.Cluster", "ControlExecution"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
+        /// Returns the table of consumers that this node knows to be committed, for archives.
         pub async fn export_consumers(
             &mut self,
             request: impl tonic::IntoRequest<super::ExportConsumersRequest>,
@@ -10513,6 +10570,7 @@ pub mod cluster_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
@@ -10587,7 +10645,7 @@ pub mod cluster_server {
             tonic::Response<Self::WatchStatusStream>,
             tonic::Status,
         >;
-        /// Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+        /// Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
         /// hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
         async fn raise_feature_level(
             &self,
@@ -10623,7 +10681,7 @@ pub mod cluster_server {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
-        /// Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
+        /// Returns the table of consumers that this node knows to be committed, for archives.
         async fn export_consumers(
             &self,
             request: tonic::Request<super::ExportConsumersRequest>,
@@ -11321,6 +11379,9 @@ pub struct AppliedOperation {
     /// The next operation belongs to the same submission. False for the last operation of a submission.
     #[prost(bool, tag = "8")]
     pub submission_continues: bool,
+    /// As in LoggedOperation. If it is not empty, it takes the place of index and time in the cause of an output.
+    #[prost(string, tag = "9")]
+    pub derived_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyResponse {
@@ -11483,6 +11544,10 @@ pub struct StateMachineOutput {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Tells this output from all others with the same content, and is the same whenever it is emitted again after a restore: such as the
+    /// key and the deadline of a timer, and a count. The output's ID comes from it. If it is empty, the ID is INDEX-TIME.
+    #[prost(string, tag = "4")]
+    pub cause: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
@@ -11493,6 +11558,7 @@ pub mod state_machine_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -11508,11 +11574,11 @@ pub mod state_machine_client {
     /// state. Nothing else fires a deadline: no query, no restore, and never the container's own clock. When a deadline is due and no operation
     /// comes, the leader appends a tick: an ordinary operation with the subject "$tick" and the data "tick". Clients cannot submit that subject.
     /// A tick has no effect of its own, and its result is empty. It may arrive although nothing is due, also on a stream of version 1. The leader
-    /// appends at most 100 ticks a second, and none below feature level 3. While the time of the log's last operation is at or after the
+    /// appends at most 100 ticks a second. While the time of the log's last operation is at or after the
     /// deadline, it appends one only if its container has applied the whole log.
     ///
     /// Outputs (version 3): while it applies an operation or fires a deadline, a container may emit outputs. It keeps them in a queue in its
-    /// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. From feature level 4 on, the leader
+    /// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. The leader
     /// appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     /// that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     /// empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
@@ -11743,6 +11809,7 @@ pub mod state_machine_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with StateMachineServer.
@@ -11817,11 +11884,11 @@ pub mod state_machine_server {
     /// state. Nothing else fires a deadline: no query, no restore, and never the container's own clock. When a deadline is due and no operation
     /// comes, the leader appends a tick: an ordinary operation with the subject "$tick" and the data "tick". Clients cannot submit that subject.
     /// A tick has no effect of its own, and its result is empty. It may arrive although nothing is due, also on a stream of version 1. The leader
-    /// appends at most 100 ticks a second, and none below feature level 3. While the time of the log's last operation is at or after the
+    /// appends at most 100 ticks a second. While the time of the log's last operation is at or after the
     /// deadline, it appends one only if its container has applied the whole log.
     ///
     /// Outputs (version 3): while it applies an operation or fires a deadline, a container may emit outputs. It keeps them in a queue in its
-    /// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. From feature level 4 on, the leader
+    /// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. The leader
     /// appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     /// that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     /// empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.

@@ -46,7 +46,7 @@ SUM = "SELECT COALESCE(SUM(balance), 0) FROM accounts"
 
 class Ledger(raftlog.StateMachine):
     def __init__(self, directory: Path) -> None:
-        directory.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         # Two processes must not share a state. The system releases the lock when this process ends, even by a kill.
         self._lock = open(directory / "lock", "w")
         try:
@@ -178,7 +178,7 @@ def _row(line: bytes) -> list[Any]:
         kinds = {"accounts": [str, int], "transfers": [int, str, str, str, int]}[row[0]]
         if line.endswith(b"\n") and [type(value) for value in row[1:]] == kinds and all(map(_fits, row[1:])):
             return row
-    except (ValueError, KeyError, IndexError, TypeError, RecursionError):
+    except ValueError, KeyError, IndexError, TypeError, RecursionError:
         pass
     raise raftlog.InvalidSnapshotError("a line is not a row of a ledger")
 

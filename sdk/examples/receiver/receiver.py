@@ -76,7 +76,7 @@ class Handler(BaseHTTPRequestHandler):
         try:
             with closing(self.server.connect()) as database:
                 apply(database, json.loads(body))
-        except (KeyError, ValueError, OverflowError):
+        except KeyError, ValueError, OverflowError:
             return self.answer(HTTPStatus.UNPROCESSABLE_ENTITY, "an event needs a subject and a whole number")
         except sqlite3.Error as error:
             return self.answer(HTTPStatus.SERVICE_UNAVAILABLE, str(error))

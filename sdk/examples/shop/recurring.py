@@ -5,7 +5,7 @@ The data of a job have its expression and its time zone, so that one worker serv
 
 import json
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim
@@ -24,7 +24,7 @@ def next_time(after: datetime, cron: str, zone: str) -> datetime:
 
 def start(client: raftlog.Client, name: str, cron: str, zone: str) -> None:
     job = event(f"recurring/{name}", "due", cron=cron, zone=zone)
-    client.set_schedule(job, "cron", at=next_time(datetime.now(timezone.utc), cron, zone))
+    client.set_schedule(job, "cron", at=next_time(datetime.now(UTC), cron, zone))
 
 
 def run(client: raftlog.Client, work: Callable[[raftlog.Delivery], None], delivery: raftlog.Delivery) -> None:

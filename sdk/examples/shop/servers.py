@@ -12,7 +12,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg
 
@@ -34,10 +34,8 @@ pool_mode = transaction
 server_reset_query_always = 1
 """
 
-Found = TypeVar("Found")
 
-
-def eventually(what: str, find: Callable[[], Found | None]) -> Found:
+def eventually[Found](what: str, find: Callable[[], Found | None]) -> Found:
     deadline = time.monotonic() + PATIENCE
     while not (found := find()):
         assert time.monotonic() < deadline, f"waited in vain for {what}"
@@ -136,7 +134,7 @@ def call(port: int, method: str, path: str, body: object = None) -> Any:
 
 
 class Cluster:
-    """An event store that allows erasure. It uses ports up to 40 above `base_port`, and ends with `cleanup`."""
+    """A cluster that allows erasure. It uses ports up to 40 above `base_port`, and ends with `cleanup`."""
 
     def __init__(self, cleanup: contextlib.ExitStack, binaries: Path, base_port: int, size: int) -> None:
         directory = cleanup.enter_context(tempfile.TemporaryDirectory())
@@ -151,8 +149,6 @@ class Cluster:
                 f"--listen={loopback(port + REPLICATOR)}",
                 f"--http-listen={loopback(port + REPLICATOR_HTTP)}",
                 f"--data-dir={directory}/replicator{number}",
-                "--retain-all",
-                "--executor=none",
             )
             cleanup.callback(replicator.kill)
             node = Process(
@@ -165,7 +161,6 @@ class Cluster:
                 f"--peer={peers}",
                 "--election-timeout=750ms..1500ms",
                 "--heartbeat-interval=250ms",
-                "--retain-all",
                 "--allow-erasure",
             )
             cleanup.callback(node.kill)
@@ -177,7 +172,7 @@ class Cluster:
             status = call(port, "GET", "/v1/status")
             return bool(status and status["role"] == "leader" and status["feature_level"] >= 6)
 
-        return eventually("a leader at feature level 6", lambda: next(filter(leads, self._members), None))
+        return eventually("a leader that serves", lambda: next(filter(leads, self._members), None))
 
     def kill_leader(self) -> None:
         """Sends SIGKILL to the leader's node and replicator, and starts them again once another member leads."""

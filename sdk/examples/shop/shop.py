@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import database
@@ -61,7 +61,7 @@ def run(client: raftlog.Client, arguments: argparse.Namespace) -> None:
         case "pay":
             print(timeouts.pay(client, f"orders/{arguments.number}", arguments.amount))
         case "remind":
-            due = datetime.now(timezone.utc) + timedelta(seconds=arguments.seconds)
+            due = datetime.now(UTC) + timedelta(seconds=arguments.seconds)
             reminders.remind(client, arguments.name, due)
         case "shipping":
             consume(client, "shipping", saga.SETTINGS, partial(saga.run_step, client, saga.SHIPPING))

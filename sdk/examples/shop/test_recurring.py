@@ -1,7 +1,7 @@
 """Runs the recipe for recurring jobs. It needs cronsim, and raftctl in RAFTCTL or on the PATH."""
 
 import unittest
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import recurring
 from events import event
@@ -31,10 +31,10 @@ class DaylightSavingTests(unittest.TestCase):
 class SeriesTests(unittest.TestCase):
     def test_a_repeated_delivery_sets_nothing_and_a_cancellation_holds(self) -> None:
         subject = "recurring/report"
-        distant = datetime.now(timezone.utc) + timedelta(days=180)
+        distant = datetime.now(UTC) + timedelta(days=180)
         yearly = f"0 12 1 {distant.month} *"
         runs: list[raftlog.Delivery] = []
-        with DevServer() as server, raftlog.Client(server.address, timeout=PATIENCE) as client:
+        with DevServer() as server, raftlog.Client(f"http://{server.address}", timeout=PATIENCE) as client:
             recurring.start(client, "report", yearly, ZONE)
             [started] = client.schedules(subject).schedules
             client.set_schedule(event(subject, "due", cron=yearly, zone=ZONE), "cron", after=0)

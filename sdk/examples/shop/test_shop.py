@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -216,7 +216,7 @@ class Races(ShopTest):
 
     def test_only_a_reminder_that_is_still_set_rings(self) -> None:
         for name in ("cancelled", "moved", "erased", "kept"):
-            reminders.remind(self.client, name, datetime.now(timezone.utc) + timedelta(days=1))
+            reminders.remind(self.client, name, datetime.now(UTC) + timedelta(days=1))
         self.assertTrue(reminders.cancel(self.client, "cancelled"))
         self.erase(subjects=["reminders/erased"])
         self.shop("remind moved 0")
@@ -284,7 +284,7 @@ class Kills(ShopTest):
 
         # The running version forgets erased orders, and a rebuild beside it comes to the same table.
         placed = self.client.read("orders/5").operations[0]
-        self.erase(subjects=["orders/1"], prefixes=["orders/2"], indexes=[placed.index])
+        self.erase(subjects=["orders/1"], prefixes=["orders/2"], indexes=[placed.index], force=True)
         erased = {"orders/1", "orders/5", *(order for order in expected if order.startswith("orders/2"))}
         kept = {order: kinds for order, kinds in expected.items() if order not in erased}
         self.start("project v2")
@@ -292,7 +292,7 @@ class Kills(ShopTest):
         self.wait_for_projection("v2", kept)
 
     def test_reminders_ring_once_and_not_early_behind_distant_ones(self) -> None:
-        began = datetime.now(timezone.utc)
+        began = datetime.now(UTC)
         for number in range(50):
             reminders.remind(self.client, f"distant/{number}", began + timedelta(days=1000))
         near = {f"near/{number}": began + timedelta(seconds=4 - number / 10) for number in range(40)}

@@ -24,7 +24,7 @@ const (
 type Server struct {
 	// Address is HOST:PORT, for gRPC and the HTTP API.
 	Address string
-	// Client has the default options, and is closed at the end of the test.
+	// Client has the default options, does not use the volume of a pod, and is closed at the end of the test.
 	Client *raftlog.Client
 }
 
@@ -61,7 +61,7 @@ func Start(t testing.TB, flags ...string) *Server {
 	if err := json.NewDecoder(output).Decode(&ready); err != nil {
 		t.Fatalf("raftctl dev did not become ready: %v", err)
 	}
-	client, err := raftlog.New(ready.Address)
+	client, err := raftlog.New("http://" + ready.Address)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -148,7 +148,9 @@ type ExportConsumersRequest struct {
 	NextKey []byte `protobuf:"bytes,10,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`
 	// The revision of the first page, which the node keeps for a minute after each page. Without it, pages may have different revisions.
 	// If the node no longer has it, the response is the first page of its current revision.
-	Revision      *uint64 `protobuf:"varint,11,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
+	Revision *uint64 `protobuf:"varint,11,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
+	// The caller's archive, which the node remembers for GetErasure: its URL, and " at HOST" if that needs an endpoint. Never credentials.
+	Archive       string `protobuf:"bytes,21,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,6 +218,13 @@ func (x *ExportConsumersRequest) GetRevision() uint64 {
 		return *x.Revision
 	}
 	return 0
+}
+
+func (x *ExportConsumersRequest) GetArchive() string {
+	if x != nil {
+		return x.Archive
+	}
+	return ""
 }
 
 type ExportConsumersResponse struct {
@@ -510,7 +519,8 @@ type ChangeMembershipRequest struct {
 	Changes []*MembershipChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
 	// Also promote a learner that has not caught up or is not ready, and make a change after which no majority of the voters responds.
 	// Without force these are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is
-	// refused with NOT_CAUGHT_UP even with force.
+	// refused with NOT_CAUGHT_UP even with force. Force also promotes a learner whose executor or cap differs from those of the voters, which
+	// is otherwise refused with INVALID_CHANGE.
 	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	// Only check the change, and return the configuration that it would lead to.
 	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -1171,14 +1181,15 @@ const file_raftlog_v1_cluster_proto_rawDesc = "" +
 	"\x19AcceptHistoryLossResponse\x120\n" +
 	"\x14previous_first_index\x18\x01 \x01(\x04R\x12previousFirstIndex\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
-	"firstIndex\"\xe2\x01\n" +
+	"firstIndex\"\xfc\x01\n" +
 	"\x16ExportConsumersRequest\x12*\n" +
 	"\x11feature_level_max\x18\x14 \x01(\rR\x0ffeatureLevelMax\x12*\n" +
 	"\x0eknown_revision\x18\x01 \x01(\x04H\x00R\rknownRevision\x88\x01\x01\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x19\n" +
 	"\bnext_key\x18\n" +
 	" \x01(\fR\anextKey\x12\x1f\n" +
-	"\brevision\x18\v \x01(\x04H\x01R\brevision\x88\x01\x01B\x11\n" +
+	"\brevision\x18\v \x01(\x04H\x01R\brevision\x88\x01\x01\x12\x18\n" +
+	"\aarchive\x18\x15 \x01(\tR\aarchiveB\x11\n" +
 	"\x0f_known_revisionB\v\n" +
 	"\t_revision\"\xc4\x01\n" +
 	"\x17ExportConsumersResponse\x12\x1d\n" +

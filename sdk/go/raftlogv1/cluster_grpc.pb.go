@@ -55,7 +55,7 @@ type ClusterClient interface {
 	// Sends the status at once, and then whenever leader, term, role, configuration or readiness change. If only indexes change, it sends
 	// the status at most once per minimum interval.
 	WatchStatus(ctx context.Context, in *WatchStatusRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchStatusResponse], error)
-	// Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+	// Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
 	// hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
 	RaiseFeatureLevel(ctx context.Context, in *RaiseFeatureLevelRequest, opts ...grpc.CallOption) (*RaiseFeatureLevelResponse, error)
 	// Lists parked operations, without their data. Served by any node, which forwards the call, one hop.
@@ -64,7 +64,7 @@ type ClusterClient interface {
 	// Works while the log is full. Answers once the effect is durable: on the replicator's disk, or committed if only the leader's replicator
 	// executes.
 	ControlExecution(ctx context.Context, in *ControlExecutionRequest, opts ...grpc.CallOption) (*ControlExecutionResponse, error)
-	// Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
+	// Returns the table of consumers that this node knows to be committed, for archives.
 	ExportConsumers(ctx context.Context, in *ExportConsumersRequest, opts ...grpc.CallOption) (*ExportConsumersResponse, error)
 	// Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
 	// forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
@@ -232,7 +232,7 @@ type ClusterServer interface {
 	// Sends the status at once, and then whenever leader, term, role, configuration or readiness change. If only indexes change, it sends
 	// the status at most once per minimum interval.
 	WatchStatus(*WatchStatusRequest, grpc.ServerStreamingServer[WatchStatusResponse]) error
-	// Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+	// Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
 	// hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
 	RaiseFeatureLevel(context.Context, *RaiseFeatureLevelRequest) (*RaiseFeatureLevelResponse, error)
 	// Lists parked operations, without their data. Served by any node, which forwards the call, one hop.
@@ -241,7 +241,7 @@ type ClusterServer interface {
 	// Works while the log is full. Answers once the effect is durable: on the replicator's disk, or committed if only the leader's replicator
 	// executes.
 	ControlExecution(context.Context, *ControlExecutionRequest) (*ControlExecutionResponse, error)
-	// Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
+	// Returns the table of consumers that this node knows to be committed, for archives.
 	ExportConsumers(context.Context, *ExportConsumersRequest) (*ExportConsumersResponse, error)
 	// Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
 	// forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the

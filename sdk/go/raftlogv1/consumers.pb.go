@@ -376,13 +376,11 @@ type ConsumerSettings struct {
 	// If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
 	Owner *string `protobuf:"bytes,8,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	// A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
-	// hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
+	// hours.
 	AttemptTimeoutMilliseconds *uint64 `protobuf:"varint,9,opt,name=attempt_timeout_milliseconds,json=attemptTimeoutMilliseconds,proto3,oneof" json:"attempt_timeout_milliseconds,omitempty"`
-	// No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
-	// ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
+	// No operation is leased before its time plus this delay. 0 by default, and at most 400 days.
 	DelayMilliseconds *uint64 `protobuf:"varint,10,opt,name=delay_milliseconds,json=delayMilliseconds,proto3,oneof" json:"delay_milliseconds,omitempty"`
-	// The limits for all workers together. They need feature level 6. Version 0.4.0 ignores them, so a worker must not pull unless the
-	// response to its declaration repeats its limits.
+	// The limits for all workers together.
 	//
 	// Maximum number of leases that run at a time. 0, the default: no limit.
 	MaxLeases *uint32 `protobuf:"varint,11,opt,name=max_leases,json=maxLeases,proto3,oneof" json:"max_leases,omitempty"`
@@ -686,8 +684,7 @@ type Consumer struct {
 	Name     string            `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Settings *ConsumerSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	Status   *ConsumerStatus   `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
-	// Absent in the answers of version 0.3.0.
-	Causes *ConsumerCauses `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
+	Causes   *ConsumerCauses   `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
 	// Only in the answer to a ListConsumersRequest with a subject.
 	Queue         *SubjectProgress `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -913,10 +910,10 @@ type ConsumerStatus struct {
 	// How long this leader has served the consumer. It knows of no earlier pulls.
 	ServedMilliseconds uint64 `protobuf:"varint,12,opt,name=served_milliseconds,json=servedMilliseconds,proto3" json:"served_milliseconds,omitempty"`
 	// How near the oldest pending or scheduled operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be
-	// dropped at any time, or is gone. 0 with --retain-all, and if there is no such operation.
+	// dropped at any time, or is gone. 0 without a cap, and if there is no such operation.
 	RetentionUsed float64 `protobuf:"fixed64,13,opt,name=retention_used,json=retentionUsed,proto3" json:"retention_used,omitempty"`
 	// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
-	// Otherwise 0, and from version 0.3.0.
+	// Otherwise 0.
 	NextKeptIndex uint64 `protobuf:"varint,14,opt,name=next_kept_index,json=nextKeptIndex,proto3" json:"next_kept_index,omitempty"`
 	// Like pending, without the operations of parked queues. 0 while the consumer is paused.
 	PendingUnparked *uint64 `protobuf:"varint,15,opt,name=pending_unparked,json=pendingUnparked,proto3,oneof" json:"pending_unparked,omitempty"`
@@ -1502,7 +1499,7 @@ func (x *GetConsumerResponse) GetConsumer() *Consumer {
 
 type ListConsumersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only the consumers whose filter has this subject, each with its queue. Version 0.3.0 ignores this, and answers without queues.
+	// Only the consumers whose filter has this subject, each with its queue.
 	Subject       *string `protobuf:"bytes,1,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2000,8 +1997,8 @@ type Acknowledgement struct {
 	// With NACK or PARK: why, for people. The first 1,024 bytes are kept. With RELEASE or EXTEND: what holds the worker up, which the queue
 	// then shows without counting an attempt.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted. Version 0.4.0 and feature
-	// levels below 6 ignore it, so also set delay_milliseconds to this or to 1 hour, whichever is less.
+	// Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted.
+	// delay_milliseconds has no effect then.
 	PostponeMilliseconds *uint64 `protobuf:"varint,6,opt,name=postpone_milliseconds,json=postponeMilliseconds,proto3,oneof" json:"postpone_milliseconds,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
@@ -2084,7 +2081,7 @@ type AcknowledgeResponse struct {
 	// Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
 	// effect.
 	Lost []string `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
-	// The request has postponements, and the cluster has taken them as such. Otherwise each has counted as a failed attempt.
+	// The request has postponements. The SDKs of version 0.5.0 log a warning if this is missing.
 	Postponed     bool `protobuf:"varint,2,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2143,7 +2140,7 @@ type ListQueuesRequest struct {
 	AfterIndex uint64 `protobuf:"varint,3,opt,name=after_index,json=afterIndex,proto3" json:"after_index,omitempty"`
 	// 1,000 by default, and at most 10,000.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Only failing queues, as ConsumerStatus counts them. Version 0.3.0 ignores this.
+	// Only failing queues, as ConsumerStatus counts them.
 	Failing       bool `protobuf:"varint,5,opt,name=failing,proto3" json:"failing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2290,7 +2287,7 @@ type Queue struct {
 	Postponed bool `protobuf:"varint,11,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	// As in Lease.
 	Postponements uint32 `protobuf:"varint,12,opt,name=postponements,proto3" json:"postponements,omitempty"`
-	// Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0, and from version 0.4.0.
+	// Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0.
 	NextAttemptTimeMicros uint64 `protobuf:"varint,13,opt,name=next_attempt_time_micros,json=nextAttemptTimeMicros,proto3" json:"next_attempt_time_micros,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
@@ -2598,7 +2595,7 @@ func (x *DropOperationsRequest) GetForce() bool {
 type DropOperationsResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Queues uint32                 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
-	// The indexes of the request that have had an effect. Version 0.3.0 leaves them out.
+	// The indexes of the request that have had an effect.
 	Indexes       []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

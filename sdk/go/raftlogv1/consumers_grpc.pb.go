@@ -37,8 +37,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-// feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 //
 // Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
 // once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -52,8 +51,8 @@ type ConsumersClient interface {
 	// Answers as soon as there is a lease, or without one after the wait. Fails with OUT_OF_RANGE instead of an empty answer if no member
 	// has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
 	Pull(ctx context.Context, in *PullRequest, opts ...grpc.CallOption) (*PullResponse, error)
-	// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-	// leases and acknowledgements survive a planned change of leader.
+	// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+	// acknowledgements survive a planned change of leader.
 	Acknowledge(ctx context.Context, in *AcknowledgeRequest, opts ...grpc.CallOption) (*AcknowledgeResponse, error)
 	// Lists the open queues by their next index.
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
@@ -63,7 +62,7 @@ type ConsumersClient interface {
 	DropOperations(ctx context.Context, in *DropOperationsRequest, opts ...grpc.CallOption) (*DropOperationsResponse, error)
 	// Sets a new start, and forgets all queues and leases.
 	ResetConsumer(ctx context.Context, in *ResetConsumerRequest, opts ...grpc.CallOption) (*ResetConsumerResponse, error)
-	// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+	// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume.
 	PauseConsumer(ctx context.Context, in *PauseConsumerRequest, opts ...grpc.CallOption) (*PauseConsumerResponse, error)
 	ResumeConsumer(ctx context.Context, in *ResumeConsumerRequest, opts ...grpc.CallOption) (*ResumeConsumerResponse, error)
 	// Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
@@ -213,8 +212,7 @@ func (c *consumersClient) Redeliver(ctx context.Context, in *RedeliverRequest, o
 // All implementations must embed UnimplementedConsumersServer
 // for forward compatibility.
 //
-// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-// feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 //
 // Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
 // once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -228,8 +226,8 @@ type ConsumersServer interface {
 	// Answers as soon as there is a lease, or without one after the wait. Fails with OUT_OF_RANGE instead of an empty answer if no member
 	// has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
 	Pull(context.Context, *PullRequest) (*PullResponse, error)
-	// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-	// leases and acknowledgements survive a planned change of leader.
+	// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+	// acknowledgements survive a planned change of leader.
 	Acknowledge(context.Context, *AcknowledgeRequest) (*AcknowledgeResponse, error)
 	// Lists the open queues by their next index.
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)
@@ -239,7 +237,7 @@ type ConsumersServer interface {
 	DropOperations(context.Context, *DropOperationsRequest) (*DropOperationsResponse, error)
 	// Sets a new start, and forgets all queues and leases.
 	ResetConsumer(context.Context, *ResetConsumerRequest) (*ResetConsumerResponse, error)
-	// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+	// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume.
 	PauseConsumer(context.Context, *PauseConsumerRequest) (*PauseConsumerResponse, error)
 	ResumeConsumer(context.Context, *ResumeConsumerRequest) (*ResumeConsumerResponse, error)
 	// Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the

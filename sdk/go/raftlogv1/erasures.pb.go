@@ -82,14 +82,19 @@ type EraseRequest struct {
 	Subjects []string `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	Prefixes []string `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	Indexes  []uint64 `protobuf:"varint,3,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
-	// Only operations from before this Unix time in microseconds.
+	// Only operations from before this Unix time in microseconds, also by their header original-time. A schedule stays if it is due at
+	// that time or later, unless it was cancelled or replaced.
 	BeforeMicros *uint64 `protobuf:"varint,4,opt,name=before_micros,json=beforeMicros,proto3,oneof" json:"before_micros,omitempty"`
 	// Only operations up to this index, which the log has reached. Only a dry run may leave it out, and then gets the commit index.
 	Through uint64 `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
 	// Check the request and find its range, but erase nothing.
-	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DryRun bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Accept what is probably a slip: a prefix that ends inside a name, such as customers/7, or a time more than an hour ahead.
+	Force bool `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`
+	// Do not search the operations after before_micros for an earlier original-time.
+	IgnoreOriginalTime bool `protobuf:"varint,8,opt,name=ignore_original_time,json=ignoreOriginalTime,proto3" json:"ignore_original_time,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *EraseRequest) Reset() {
@@ -164,21 +169,37 @@ func (x *EraseRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *EraseRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+func (x *EraseRequest) GetIgnoreOriginalTime() bool {
+	if x != nil {
+		return x.IgnoreOriginalTime
+	}
+	return false
+}
+
 type EraseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The index of the $erase operation; 0 after a dry run. If selected schedules have fired after through, further $erase operations select
-	// the fired operations, and this is the index of the last.
+	// The index of the $erase operation; 0 after a dry run. Further $erase operations may select old imports, cancelled or replaced
+	// schedules, and what selected schedules have fired after through. Then this is the index of the last.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// The first operation that is selected, which may be a stub already; 0 if there is none.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	// No later operation is selected. With before_micros, it may be below the value in the request.
+	// No later operation is selected, except for imports. With before_micros, it may be below the value in the request.
 	Through uint64 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"`
 	// The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches.
 	CoversExpired bool `protobuf:"varint,4,opt,name=covers_expired,json=coversExpired,proto3" json:"covers_expired,omitempty"`
 	// The log may have schedules. Those of the selected subjects are selected too.
-	HasSchedules  bool `protobuf:"varint,5,opt,name=has_schedules,json=hasSchedules,proto3" json:"has_schedules,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HasSchedules bool `protobuf:"varint,5,opt,name=has_schedules,json=hasSchedules,proto3" json:"has_schedules,omitempty"`
+	// After a dry run with before_micros: the first settings that are selected because their schedules were cancelled or replaced.
+	WithdrawnSettings []uint64 `protobuf:"varint,6,rep,packed,name=withdrawn_settings,json=withdrawnSettings,proto3" json:"withdrawn_settings,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *EraseResponse) Reset() {
@@ -246,6 +267,13 @@ func (x *EraseResponse) GetHasSchedules() bool {
 	return false
 }
 
+func (x *EraseResponse) GetWithdrawnSettings() []uint64 {
+	if x != nil {
+		return x.WithdrawnSettings
+	}
+	return nil
+}
+
 type GetErasureRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of an $erase operation, or 0 for the latest. Fails with OUT_OF_RANGE if another operation has this index.
@@ -305,8 +333,10 @@ type GetErasureResponse struct {
 	// The index of the $erase operation; 0 if the log has none.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// Every member is done with it and with all earlier erasures. This says nothing about removed members, archives and backups.
-	Done          bool             `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
-	Members       []*MemberErasure `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
+	Done    bool             `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	Members []*MemberErasure `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
+	// Absent unless this cluster was restored or recovered.
+	Predecessor   *ErasurePredecessor `protobuf:"bytes,4,opt,name=predecessor,proto3" json:"predecessor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -362,6 +392,84 @@ func (x *GetErasureResponse) GetMembers() []*MemberErasure {
 	return nil
 }
 
+func (x *GetErasureResponse) GetPredecessor() *ErasurePredecessor {
+	if x != nil {
+		return x.Predecessor
+	}
+	return nil
+}
+
+// The cluster from which this one was restored or recovered. Its archive may have erasures that this log lacks.
+type ErasurePredecessor struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// The last operation that this cluster has taken over, and its running hash here.
+	Index       uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	RunningHash uint64 `protobuf:"fixed64,3,opt,name=running_hash,json=runningHash,proto3" json:"running_hash,omitempty"`
+	// The restore may have erased operations whose erasure is not in this log.
+	RestoreMayHaveErased bool `protobuf:"varint,4,opt,name=restore_may_have_erased,json=restoreMayHaveErased,proto3" json:"restore_may_have_erased,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *ErasurePredecessor) Reset() {
+	*x = ErasurePredecessor{}
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErasurePredecessor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErasurePredecessor) ProtoMessage() {}
+
+func (x *ErasurePredecessor) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErasurePredecessor.ProtoReflect.Descriptor instead.
+func (*ErasurePredecessor) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ErasurePredecessor) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *ErasurePredecessor) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ErasurePredecessor) GetRunningHash() uint64 {
+	if x != nil {
+		return x.RunningHash
+	}
+	return 0
+}
+
+func (x *ErasurePredecessor) GetRestoreMayHaveErased() bool {
+	if x != nil {
+		return x.RestoreMayHaveErased
+	}
+	return false
+}
+
 type MemberErasure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -369,14 +477,18 @@ type MemberErasure struct {
 	// The member has carried out all erasures up to this index.
 	ErasedThrough uint64 `protobuf:"varint,3,opt,name=erased_through,json=erasedThrough,proto3" json:"erased_through,omitempty"`
 	// One line for people, unless the member is done. Its wording may change.
-	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	// An archiver has called the member, or the member was restored from an archive. So an archive may have the data.
+	KnowsArchive bool `protobuf:"varint,5,opt,name=knows_archive,json=knowsArchive,proto3" json:"knows_archive,omitempty"`
+	// Those archives whose archivers have named them, as in ExportConsumersRequest. An empty name stands for any that the member could not store.
+	Archives      []string `protobuf:"bytes,6,rep,name=archives,proto3" json:"archives,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberErasure) Reset() {
 	*x = MemberErasure{}
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -388,7 +500,7 @@ func (x *MemberErasure) String() string {
 func (*MemberErasure) ProtoMessage() {}
 
 func (x *MemberErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_erasures_proto_msgTypes[4]
+	mi := &file_raftlog_v1_erasures_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -401,7 +513,7 @@ func (x *MemberErasure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberErasure.ProtoReflect.Descriptor instead.
 func (*MemberErasure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_erasures_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MemberErasure) GetNode() uint32 {
@@ -432,39 +544,65 @@ func (x *MemberErasure) GetMessage() string {
 	return ""
 }
 
+func (x *MemberErasure) GetKnowsArchive() bool {
+	if x != nil {
+		return x.KnowsArchive
+	}
+	return false
+}
+
+func (x *MemberErasure) GetArchives() []string {
+	if x != nil {
+		return x.Archives
+	}
+	return nil
+}
+
 var File_raftlog_v1_erasures_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_erasures_proto_rawDesc = "" +
 	"\n" +
 	"\x19raftlog/v1/erasures.proto\x12\n" +
-	"raftlog.v1\"\xcf\x01\n" +
+	"raftlog.v1\"\x97\x02\n" +
 	"\fEraseRequest\x12\x1a\n" +
 	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x18\n" +
 	"\aindexes\x18\x03 \x03(\x04R\aindexes\x12(\n" +
 	"\rbefore_micros\x18\x04 \x01(\x04H\x00R\fbeforeMicros\x88\x01\x01\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x17\n" +
-	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\x10\n" +
-	"\x0e_before_micros\"\xac\x01\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x12\x14\n" +
+	"\x05force\x18\a \x01(\bR\x05force\x120\n" +
+	"\x14ignore_original_time\x18\b \x01(\bR\x12ignoreOriginalTimeB\x10\n" +
+	"\x0e_before_micros\"\xdb\x01\n" +
 	"\rEraseResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12\x18\n" +
 	"\athrough\x18\x03 \x01(\x04R\athrough\x12%\n" +
 	"\x0ecovers_expired\x18\x04 \x01(\bR\rcoversExpired\x12#\n" +
-	"\rhas_schedules\x18\x05 \x01(\bR\fhasSchedules\"?\n" +
+	"\rhas_schedules\x18\x05 \x01(\bR\fhasSchedules\x12-\n" +
+	"\x12withdrawn_settings\x18\x06 \x03(\x04R\x11withdrawnSettings\"?\n" +
 	"\x11GetErasureRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05hurry\x18\x02 \x01(\bR\x05hurry\"s\n" +
+	"\x05hurry\x18\x02 \x01(\bR\x05hurry\"\xb5\x01\n" +
 	"\x12GetErasureResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\x123\n" +
-	"\amembers\x18\x03 \x03(\v2\x19.raftlog.v1.MemberErasureR\amembers\"\x94\x01\n" +
+	"\amembers\x18\x03 \x03(\v2\x19.raftlog.v1.MemberErasureR\amembers\x12@\n" +
+	"\vpredecessor\x18\x04 \x01(\v2\x1e.raftlog.v1.ErasurePredecessorR\vpredecessor\"\xa3\x01\n" +
+	"\x12ErasurePredecessor\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12!\n" +
+	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\x125\n" +
+	"\x17restore_may_have_erased\x18\x04 \x01(\bR\x14restoreMayHaveErased\"\xd5\x01\n" +
 	"\rMemberErasure\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.raftlog.v1.ErasureStateR\x05state\x12%\n" +
 	"\x0eerased_through\x18\x03 \x01(\x04R\rerasedThrough\x12\x18\n" +
-	"\amessage\x18\x04 \x01(\tR\amessage*{\n" +
+	"\amessage\x18\x04 \x01(\tR\amessage\x12#\n" +
+	"\rknows_archive\x18\x05 \x01(\bR\fknowsArchive\x12\x1a\n" +
+	"\barchives\x18\x06 \x03(\tR\barchives*{\n" +
 	"\fErasureState\x12\x1d\n" +
 	"\x19ERASURE_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15ERASURE_STATE_PENDING\x10\x01\x12\x19\n" +
@@ -489,27 +627,29 @@ func file_raftlog_v1_erasures_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_erasures_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_erasures_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_raftlog_v1_erasures_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_raftlog_v1_erasures_proto_goTypes = []any{
 	(ErasureState)(0),          // 0: raftlog.v1.ErasureState
 	(*EraseRequest)(nil),       // 1: raftlog.v1.EraseRequest
 	(*EraseResponse)(nil),      // 2: raftlog.v1.EraseResponse
 	(*GetErasureRequest)(nil),  // 3: raftlog.v1.GetErasureRequest
 	(*GetErasureResponse)(nil), // 4: raftlog.v1.GetErasureResponse
-	(*MemberErasure)(nil),      // 5: raftlog.v1.MemberErasure
+	(*ErasurePredecessor)(nil), // 5: raftlog.v1.ErasurePredecessor
+	(*MemberErasure)(nil),      // 6: raftlog.v1.MemberErasure
 }
 var file_raftlog_v1_erasures_proto_depIdxs = []int32{
-	5, // 0: raftlog.v1.GetErasureResponse.members:type_name -> raftlog.v1.MemberErasure
-	0, // 1: raftlog.v1.MemberErasure.state:type_name -> raftlog.v1.ErasureState
-	1, // 2: raftlog.v1.Erasures.Erase:input_type -> raftlog.v1.EraseRequest
-	3, // 3: raftlog.v1.Erasures.GetErasure:input_type -> raftlog.v1.GetErasureRequest
-	2, // 4: raftlog.v1.Erasures.Erase:output_type -> raftlog.v1.EraseResponse
-	4, // 5: raftlog.v1.Erasures.GetErasure:output_type -> raftlog.v1.GetErasureResponse
-	4, // [4:6] is the sub-list for method output_type
-	2, // [2:4] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 0: raftlog.v1.GetErasureResponse.members:type_name -> raftlog.v1.MemberErasure
+	5, // 1: raftlog.v1.GetErasureResponse.predecessor:type_name -> raftlog.v1.ErasurePredecessor
+	0, // 2: raftlog.v1.MemberErasure.state:type_name -> raftlog.v1.ErasureState
+	1, // 3: raftlog.v1.Erasures.Erase:input_type -> raftlog.v1.EraseRequest
+	3, // 4: raftlog.v1.Erasures.GetErasure:input_type -> raftlog.v1.GetErasureRequest
+	2, // 5: raftlog.v1.Erasures.Erase:output_type -> raftlog.v1.EraseResponse
+	4, // 6: raftlog.v1.Erasures.GetErasure:output_type -> raftlog.v1.GetErasureResponse
+	5, // [5:7] is the sub-list for method output_type
+	3, // [3:5] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_erasures_proto_init() }
@@ -524,7 +664,7 @@ func file_raftlog_v1_erasures_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_erasures_proto_rawDesc), len(file_raftlog_v1_erasures_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -39,7 +39,7 @@ const (
 	ErrorReason_INVALID_OPERATION ErrorReason = 5
 	// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
 	ErrorReason_SESSION_EXPIRED ErrorReason = 6
-	// The session no longer has the answer to this sequence: the operation may have been appended long ago.
+	// The cluster no longer has the answer to this sequence, or to a repeated change of a schedule: it may have been appended long ago.
 	ErrorReason_SEQUENCE_FORGOTTEN ErrorReason = 7
 	// The session has appended another operation under this sequence, and index in the metadata is its index. Nothing was appended.
 	ErrorReason_SEQUENCE_REUSED ErrorReason = 8
@@ -96,7 +96,7 @@ const (
 	ErrorReason_UNAUTHENTICATED ErrorReason = 32
 	// The client does not have the necessary permission. Nothing was appended.
 	ErrorReason_FORBIDDEN ErrorReason = 33
-	// The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+	// The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
 	// Nothing was appended.
 	ErrorReason_FEATURE_UNAVAILABLE ErrorReason = 34
 	// An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.

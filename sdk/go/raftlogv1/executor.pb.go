@@ -86,7 +86,6 @@ func (ExecutionOutcome) EnumDescriptor() ([]byte, []int) {
 type ExecutorFailureKind int32
 
 const (
-	// The replicator or its node is of an old version.
 	ExecutorFailureKind_EXECUTOR_FAILURE_KIND_UNSPECIFIED ExecutorFailureKind = 0
 	// The state machine, endpoint or command was not reached.
 	ExecutorFailureKind_EXECUTOR_FAILURE_KIND_UNREACHABLE ExecutorFailureKind = 1
@@ -211,7 +210,7 @@ type ExecutorStatus struct {
 	// Why the state cannot be copied for a snapshot, since the last copy; absent while copies succeed (state-machine). Its index is the last
 	// operation in the state.
 	SnapshotFailure *ExecutorFailure `protobuf:"bytes,8,opt,name=snapshot_failure,json=snapshotFailure,proto3" json:"snapshot_failure,omitempty"`
-	// What became of the operations up to the replicator's executed index. Absent from old versions.
+	// What became of the operations up to the replicator's executed index.
 	Outcomes *ExecutionOutcomes `protobuf:"bytes,9,opt,name=outcomes,proto3" json:"outcomes,omitempty"`
 	// The parked operations that the replicator holds. Absent if it holds none and does not park (--on-failure park).
 	Parking *ParkingStatus `protobuf:"bytes,10,opt,name=parking,proto3" json:"parking,omitempty"`
@@ -792,7 +791,7 @@ type ListParkedResponse struct {
 	// Only the leader's replicator executes, so these are the operations of the whole cluster. Otherwise each replicator has its own.
 	OnLeader bool `protobuf:"varint,4,opt,name=on_leader,json=onLeader,proto3" json:"on_leader,omitempty"`
 	// For a selection by indexes: what became of each operation that the replicator is done with, unless that is unknown. EXECUTED does not
-	// say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers. Empty from version 0.2.0.
+	// say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers.
 	Outcomes      map[uint64]ExecutionOutcome `protobuf:"bytes,5,rep,name=outcomes,proto3" json:"outcomes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=raftlog.v1.ExecutionOutcome"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -228,14 +228,15 @@ type Header struct {
 	FromMember uint64                 `protobuf:"fixed64,2,opt,name=from_member,json=fromMember,proto3" json:"from_member,omitempty"`
 	ToMember   uint64                 `protobuf:"fixed64,3,opt,name=to_member,json=toMember,proto3" json:"to_member,omitempty"`
 	// The feature level that the sender knows to be committed, whose rules the message follows. A receiver that does not support the level
-	// ignores the message and does not answer. 0 stands for 1. Messages with snapshots do not carry the level, because the snapshot does.
+	// ignores the message and does not answer. Messages with snapshots do not carry the level, because the snapshot does.
 	FeatureLevel uint32 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// The sender accepts requests on its port for members, with the identity of the client, if another member forwards them with TLS.
+	// Always set. Members of version 0.5.0 look for it.
 	AcceptsIdentities bool `protobuf:"varint,5,opt,name=accepts_identities,json=acceptsIdentities,proto3" json:"accepts_identities,omitempty"`
-	// The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks.
+	// The sender's wall clock: Unix time in microseconds. The leader takes the time of operations from these clocks.
 	WallClockMicros uint64 `protobuf:"fixed64,6,opt,name=wall_clock_micros,json=wallClockMicros,proto3" json:"wall_clock_micros,omitempty"`
 	// The clock of the cluster as the sender knows it: that time without the jumps that have not lasted. A new leader continues it. 0 until a
-	// leader has set it, and from old versions.
+	// leader has set it.
 	TrustedClockMicros uint64 `protobuf:"fixed64,7,opt,name=trusted_clock_micros,json=trustedClockMicros,proto3" json:"trusted_clock_micros,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

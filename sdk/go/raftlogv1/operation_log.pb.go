@@ -93,8 +93,7 @@ type LoggedOperation struct {
 	// Covers the five fields above, of this and all earlier operations: see docs/reference/client-api.md. 0 for operations from before
 	// feature level 3.
 	AttributesHash uint64 `protobuf:"fixed64,10,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
-	// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
-	// only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
+	// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it.
 	ResumeToken string `protobuf:"bytes,11,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	// The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
 	// original, so the hashes cannot be computed from it.
@@ -102,8 +101,11 @@ type LoggedOperation struct {
 	// Only in a watch with with_holes. If not 0, this is a hole: it stands for this many consecutive expired operations, which end at index.
 	// It has the term, time, hashes and submission_continues of the last of them, and nothing else.
 	ExpiredOperations uint64 `protobuf:"varint,13,opt,name=expired_operations,json=expiredOperations,proto3" json:"expired_operations,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// For an operation that a schedule has fired or a state machine has emitted: the ID for deduplication, which comes from its cause, and
+	// so stays the same if a restored cluster appends the operation again. Opaque; at most 64 bytes. If it is empty, the ID is INDEX-TIME.
+	DerivedId     string `protobuf:"bytes,14,opt,name=derived_id,json=derivedId,proto3" json:"derived_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoggedOperation) Reset() {
@@ -227,6 +229,13 @@ func (x *LoggedOperation) GetExpiredOperations() uint64 {
 	return 0
 }
 
+func (x *LoggedOperation) GetDerivedId() string {
+	if x != nil {
+		return x.DerivedId
+	}
+	return ""
+}
+
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means 1. Must be 0 if resume_token is set.
@@ -239,19 +248,18 @@ type WatchRequest struct {
 	AllowStale bool `protobuf:"varint,3,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
 	// Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
 	// FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
-	// OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT. Replicators of earlier
-	// versions ignore the token and start with index 1; their responses have no resume_token.
+	// OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT, and so does one from
+	// a watch with a narrower filter.
 	ResumeToken string `protobuf:"bytes,4,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	// Without until_current: send a message without operations if there is none to begin with, and whenever nothing was sent for 5 seconds,
-	// so that proxies keep the stream open. Replicators of earlier versions ignore it.
+	// so that proxies keep the stream open. Also send one promptly, at a limited rate, when the filter has passed over operations.
 	KeepAlive bool `protobuf:"varint,5,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	// The caller archives the log, and may take one of the places that are reserved for archivers.
 	Archiver bool `protobuf:"varint,6,opt,name=archiver,proto3" json:"archiver,omitempty"`
-	// The highest feature level that the archiver supports. Below 6, its call holds back the first use of a feature of level 6 for 48 hours.
-	// After that first use, it fails with FEATURE_UNAVAILABLE.
+	// The highest feature level that the archiver supports. If that is below the cluster's level, the watch fails with
+	// FEATURE_UNAVAILABLE, also if the level rises during the watch.
 	FeatureLevelMax uint32 `protobuf:"varint,20,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
 	// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
-	// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
 	Subjects        []string `protobuf:"bytes,7,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	SubjectPrefixes []string `protobuf:"bytes,8,rep,name=subject_prefixes,json=subjectPrefixes,proto3" json:"subject_prefixes,omitempty"`
 	// As in ReadRequest. To find the operation, the replicator asks the leader for the commit index, unless allow_stale is set. Must be 0 if
@@ -404,7 +412,7 @@ type WatchResponse struct {
 	// it continues where the watch is now, and is empty if no committed operation precedes that place.
 	ResumeToken string `protobuf:"bytes,3,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	// No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
-	// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+	// the last message is the index to use as unchanged_since. Always present.
 	SearchedThrough *uint64 `protobuf:"varint,4,opt,name=searched_through,json=searchedThrough,proto3,oneof" json:"searched_through,omitempty"`
 	// As in ReadResponse.
 	SinceIndex uint64 `protobuf:"varint,5,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
@@ -539,7 +547,6 @@ type ReadRequest struct {
 	// Read up to the commit index of this replicator, without asking the leader.
 	AllowStale bool `protobuf:"varint,3,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
 	// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
-	// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
 	Subjects        []string `protobuf:"bytes,4,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	SubjectPrefixes []string `protobuf:"bytes,5,rep,name=subject_prefixes,json=subjectPrefixes,proto3" json:"subject_prefixes,omitempty"`
 	// At most this many operations, the first of the range. 0: no limit.
@@ -547,7 +554,7 @@ type ReadRequest struct {
 	// Only this many operations, the last of the range, in ascending order. 0: all. Not together with limit.
 	Last uint64 `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
 	// Begin with the first operation at or after this Unix time in microseconds, but not before from_index. If there is none, begin with the
-	// next operation. 0: no time. Nodes and replicators of version 0.2.0 ignore it: reject a response without since_index.
+	// next operation. 0: no time.
 	SinceMicros uint64 `protobuf:"varint,8,opt,name=since_micros,json=sinceMicros,proto3" json:"since_micros,omitempty"`
 	// Pass over all expired operations, also over those that expire during the call.
 	SkipExpired bool `protobuf:"varint,9,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
@@ -673,7 +680,7 @@ type ReadResponse struct {
 	Operations  []*LoggedOperation     `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
 	CommitIndex uint64                 `protobuf:"varint,2,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
 	// No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
-	// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+	// the last message is the index to use as unchanged_since. Always present.
 	SearchedThrough *uint64 `protobuf:"varint,3,opt,name=searched_through,json=searchedThrough,proto3,oneof" json:"searched_through,omitempty"`
 	// With since_micros: the index at which the call has begun, which is at least 1. Such a call has at least one message. Otherwise 0.
 	SinceIndex uint64 `protobuf:"varint,4,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
@@ -945,8 +952,7 @@ type ListSubjectsRequest struct {
 	ToIndex uint64 `protobuf:"varint,5,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
 	// Also return the latest operation of each subject.
 	WithOperations bool `protobuf:"varint,6,opt,name=with_operations,json=withOperations,proto3" json:"with_operations,omitempty"`
-	// List pending schedules instead of subjects. with_operations has no effect then. Servers of version 0.4.0 ignore it: reject a response
-	// without lists_schedules.
+	// List pending schedules instead of subjects. with_operations has no effect then.
 	Schedules     ScheduleListing `protobuf:"varint,7,opt,name=schedules,proto3,enum=raftlog.v1.ScheduleListing" json:"schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1413,7 +1419,7 @@ type GetLogStatusResponse struct {
 	// Milliseconds since the replicator lost its node; 0 while they are connected. Meanwhile it receives no operations.
 	DisconnectedMilliseconds uint64 `protobuf:"varint,6,opt,name=disconnected_milliseconds,json=disconnectedMilliseconds,proto3" json:"disconnected_milliseconds,omitempty"`
 	// The last operation before those that the replicator holds, and the running hash up to it. 0 if the replicator has dropped no
-	// operation, and from replicators of earlier versions.
+	// operation.
 	DroppedIndex uint64 `protobuf:"varint,7,opt,name=dropped_index,json=droppedIndex,proto3" json:"dropped_index,omitempty"`
 	DroppedHash  uint64 `protobuf:"fixed64,8,opt,name=dropped_hash,json=droppedHash,proto3" json:"dropped_hash,omitempty"`
 	// The first operation of feature level 3, which has a time and may have a subject. 0 until that operation is committed here.
@@ -1421,11 +1427,11 @@ type GetLogStatusResponse struct {
 	// attributes_hash of LoggedOperation, at commit_index and at dropped_index.
 	CommitAttributesHash  uint64 `protobuf:"fixed64,10,opt,name=commit_attributes_hash,json=commitAttributesHash,proto3" json:"commit_attributes_hash,omitempty"`
 	DroppedAttributesHash uint64 `protobuf:"fixed64,11,opt,name=dropped_attributes_hash,json=droppedAttributesHash,proto3" json:"dropped_attributes_hash,omitempty"`
-	// The replicator drops no operation (--retain-all).
+	// The replicator drops no operation.
 	RetainAll bool `protobuf:"varint,12,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
-	// The highest feature level that the replicator supports; 0 stands for 1.
+	// The highest feature level that the replicator supports.
 	FeatureLevelMax uint32 `protobuf:"varint,13,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
-	// Absent unless the replicator keeps the history in chunks, and from replicators that do not scrub.
+	// Absent unless the replicator keeps the history in chunks.
 	Scrub         *ScrubStatus `protobuf:"bytes,14,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1744,7 +1750,7 @@ var File_raftlog_v1_operation_log_proto protoreflect.FileDescriptor
 const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\n" +
 	"\x1eraftlog/v1/operation_log.proto\x12\n" +
-	"raftlog.v1\"\x91\x04\n" +
+	"raftlog.v1\"\xb0\x04\n" +
 	"\x0fLoggedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -1760,7 +1766,9 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	" \x01(\x06R\x0eattributesHash\x12!\n" +
 	"\fresume_token\x18\v \x01(\tR\vresumeToken\x12\x16\n" +
 	"\x06erased\x18\f \x01(\bR\x06erased\x12-\n" +
-	"\x12expired_operations\x18\r \x01(\x04R\x11expiredOperations\x1a:\n" +
+	"\x12expired_operations\x18\r \x01(\x04R\x11expiredOperations\x12\x1d\n" +
+	"\n" +
+	"derived_id\x18\x0e \x01(\tR\tderivedId\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x04\n" +

@@ -31,8 +31,8 @@ const (
 //
 // The committed operations in order, for clients, on any replicator.
 //
-// A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-// allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+// A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+// them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
 // google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
 // so that its next operation is dropped, ends in the same way.
 //
@@ -47,8 +47,7 @@ type OperationLogClient interface {
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// Sends a range of committed operations, in one or more messages.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
-	// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-	// UNIMPLEMENTED.
+	// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is.
 	ListSubjects(ctx context.Context, in *ListSubjectsRequest, opts ...grpc.CallOption) (*ListSubjectsResponse, error)
 	// Returns the range and the hash of the log on this replicator, to compare replicas.
 	GetLogStatus(ctx context.Context, in *GetLogStatusRequest, opts ...grpc.CallOption) (*GetLogStatusResponse, error)
@@ -136,8 +135,8 @@ func (c *operationLogClient) GetLogStatus(ctx context.Context, in *GetLogStatusR
 //
 // The committed operations in order, for clients, on any replicator.
 //
-// A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-// allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+// A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+// them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
 // google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
 // so that its next operation is dropped, ends in the same way.
 //
@@ -153,10 +152,9 @@ type OperationLogServer interface {
 	// Sends a range of committed operations, in one or more messages.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
 	// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-	// and linearizable. After UNIMPLEMENTED, use Read.
+	// and linearizable. If a proxy does not pass the call, use Read.
 	ReadMany(context.Context, *ReadManyRequest) (*ReadManyResponse, error)
-	// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-	// UNIMPLEMENTED.
+	// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is.
 	ListSubjects(context.Context, *ListSubjectsRequest) (*ListSubjectsResponse, error)
 	// Returns the range and the hash of the log on this replicator, to compare replicas.
 	GetLogStatus(context.Context, *GetLogStatusRequest) (*GetLogStatusResponse, error)

@@ -160,10 +160,10 @@ type SubmitClientRequestResponse struct {
 	Result          []byte `protobuf:"bytes,5,opt,name=result,proto3" json:"result,omitempty"`
 	ResultAvailable bool   `protobuf:"varint,6,opt,name=result_available,json=resultAvailable,proto3" json:"result_available,omitempty"`
 	// The session had used the sequence before, for the operation at index, and the leader has not compared the bytes of the two: if they
-	// differ, those of this request are not in the log. Leaders of earlier versions never set it, and such followers drop it.
+	// differ, those of this request are not in the log.
 	NotCompared bool `protobuf:"varint,7,opt,name=not_compared,json=notCompared,proto3" json:"not_compared,omitempty"`
 	// With WAIT_FOR_EXECUTED: whether the leader's replicator gave the operation up (--on-failure skip) instead of executing it. Absent if
-	// that is unknown, as for a repeated request after a restart or a change of the leader, and from old versions.
+	// that is unknown, as for a repeated request after a restart or a change of the leader.
 	Skipped       *bool `protobuf:"varint,8,opt,name=skipped,proto3,oneof" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -398,8 +398,7 @@ type SubmitStreamResponse struct {
 	Skipped []*IndexRun `protobuf:"bytes,8,rep,name=skipped,proto3" json:"skipped,omitempty"`
 	// With WAIT_FOR_EXECUTED: the operations in runs of which it is unknown whether they were executed or skipped.
 	MaybeSkipped []*IndexRun `protobuf:"bytes,9,rep,name=maybe_skipped,json=maybeSkipped,proto3" json:"maybe_skipped,omitempty"`
-	// With WAIT_FOR_EXECUTED: the operations in runs that are in neither list were executed. If this is false, the leader or a node that
-	// forwards is of an old version, and any of them may have been skipped.
+	// Set with WAIT_FOR_EXECUTED if there are runs: the operations in them that are in neither list were executed.
 	HasOutcomes   bool `protobuf:"varint,10,opt,name=has_outcomes,json=hasOutcomes,proto3" json:"has_outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1220,8 +1219,8 @@ func (x *AppendSubmission) GetIdempotencyKey() string {
 // An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "_" and "-".
 //
 // To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
-// headers. To cancel it, the data are {"cancel":true}. A server that knows no schedules responds with INVALID_OPERATION, and without the
-// key "schedules" in error_metadata.
+// headers. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
+// "schedules" in error_metadata.
 type NewOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At least 1 byte.
@@ -1229,7 +1228,7 @@ type NewOperation struct {
 	// What the operation is about, such as orders/42: up to 256 bytes without control characters. Empty: none. Subjects that begin with
 	// "$" are reserved, except those of schedules.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+	// Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
 	Headers       map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

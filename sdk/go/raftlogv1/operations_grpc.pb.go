@@ -45,7 +45,7 @@ type OperationsClient interface {
 	// operation does not affect the others. Answers once the outcome of all is known. Client libraries use it for concurrent calls.
 	SubmitMany(ctx context.Context, in *SubmitManyRequest, opts ...grpc.CallOption) (*SubmitManyResponse, error)
 	// Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-	// outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+	// outcome of its own.
 	Append(ctx context.Context, in *AppendRequest, opts ...grpc.CallOption) (*AppendResponse, error)
 	// Opens a session. Its client_id contains the session's position in the log.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error)
@@ -53,7 +53,7 @@ type OperationsClient interface {
 	// operation the replicator must have executed. Fails with DEADLINE_EXCEEDED if the replicator does not get there in time.
 	Query(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (*QueryResponse, error)
 	// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-	// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+	// status of that member, or fails with FORWARD_BROKEN if it does not answer.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 }
 
@@ -156,7 +156,7 @@ type OperationsServer interface {
 	// operation does not affect the others. Answers once the outcome of all is known. Client libraries use it for concurrent calls.
 	SubmitMany(context.Context, *SubmitManyRequest) (*SubmitManyResponse, error)
 	// Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-	// outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+	// outcome of its own.
 	Append(context.Context, *AppendRequest) (*AppendResponse, error)
 	// Opens a session. Its client_id contains the session's position in the log.
 	OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error)
@@ -164,7 +164,7 @@ type OperationsServer interface {
 	// operation the replicator must have executed. Fails with DEADLINE_EXCEEDED if the replicator does not get there in time.
 	Query(context.Context, *QueryRequest) (*QueryResponse, error)
 	// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-	// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+	// status of that member, or fails with FORWARD_BROKEN if it does not answer.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	mustEmbedUnimplementedOperationsServer()
 }

@@ -20,92 +20,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type ReportArchiverRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	Call          *ArchiverCall          `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
+type FollowerExecutor int32
 
-func (x *ReportArchiverRequest) Reset() {
-	*x = ReportArchiverRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
+const (
+	// The follower states only has_executor.
+	FollowerExecutor_FOLLOWER_EXECUTOR_UNSPECIFIED FollowerExecutor = 0
+	// The replicator has not reported since the start of the node.
+	FollowerExecutor_FOLLOWER_EXECUTOR_UNKNOWN FollowerExecutor = 1
+	FollowerExecutor_FOLLOWER_EXECUTOR_NONE    FollowerExecutor = 2
+	// The default executor, or log.
+	FollowerExecutor_FOLLOWER_EXECUTOR_LOG FollowerExecutor = 3
+	// An executor that may keep data outside the log, so the leader refuses erasures.
+	FollowerExecutor_FOLLOWER_EXECUTOR_OTHER FollowerExecutor = 4
+)
 
-func (x *ReportArchiverRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportArchiverRequest) ProtoMessage() {}
-
-func (x *ReportArchiverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
+// Enum value maps for FollowerExecutor.
+var (
+	FollowerExecutor_name = map[int32]string{
+		0: "FOLLOWER_EXECUTOR_UNSPECIFIED",
+		1: "FOLLOWER_EXECUTOR_UNKNOWN",
+		2: "FOLLOWER_EXECUTOR_NONE",
+		3: "FOLLOWER_EXECUTOR_LOG",
+		4: "FOLLOWER_EXECUTOR_OTHER",
 	}
-	return mi.MessageOf(x)
+	FollowerExecutor_value = map[string]int32{
+		"FOLLOWER_EXECUTOR_UNSPECIFIED": 0,
+		"FOLLOWER_EXECUTOR_UNKNOWN":     1,
+		"FOLLOWER_EXECUTOR_NONE":        2,
+		"FOLLOWER_EXECUTOR_LOG":         3,
+		"FOLLOWER_EXECUTOR_OTHER":       4,
+	}
+)
+
+func (x FollowerExecutor) Enum() *FollowerExecutor {
+	p := new(FollowerExecutor)
+	*p = x
+	return p
 }
 
-// Deprecated: Use ReportArchiverRequest.ProtoReflect.Descriptor instead.
-func (*ReportArchiverRequest) Descriptor() ([]byte, []int) {
+func (x FollowerExecutor) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FollowerExecutor) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_raft_proto_enumTypes[0].Descriptor()
+}
+
+func (FollowerExecutor) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_raft_proto_enumTypes[0]
+}
+
+func (x FollowerExecutor) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FollowerExecutor.Descriptor instead.
+func (FollowerExecutor) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *ReportArchiverRequest) GetHeader() *Header {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *ReportArchiverRequest) GetCall() *ArchiverCall {
-	if x != nil {
-		return x.Call
-	}
-	return nil
-}
-
-type ReportArchiverResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReportArchiverResponse) Reset() {
-	*x = ReportArchiverResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReportArchiverResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportArchiverResponse) ProtoMessage() {}
-
-func (x *ReportArchiverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReportArchiverResponse.ProtoReflect.Descriptor instead.
-func (*ReportArchiverResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{1}
 }
 
 type ReadResultsRequest struct {
@@ -120,7 +91,7 @@ type ReadResultsRequest struct {
 
 func (x *ReadResultsRequest) Reset() {
 	*x = ReadResultsRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -132,7 +103,7 @@ func (x *ReadResultsRequest) String() string {
 func (*ReadResultsRequest) ProtoMessage() {}
 
 func (x *ReadResultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -145,7 +116,7 @@ func (x *ReadResultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadResultsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *ReadResultsRequest) GetHeader() *Header {
@@ -180,7 +151,7 @@ type ReadResultsResponse struct {
 
 func (x *ReadResultsResponse) Reset() {
 	*x = ReadResultsResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +163,7 @@ func (x *ReadResultsResponse) String() string {
 func (*ReadResultsResponse) ProtoMessage() {}
 
 func (x *ReadResultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +176,7 @@ func (x *ReadResultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResultsResponse.ProtoReflect.Descriptor instead.
 func (*ReadResultsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ReadResultsResponse) GetState() *StateResults {
@@ -232,7 +203,7 @@ type ForwardQueryRequest struct {
 
 func (x *ForwardQueryRequest) Reset() {
 	*x = ForwardQueryRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -244,7 +215,7 @@ func (x *ForwardQueryRequest) String() string {
 func (*ForwardQueryRequest) ProtoMessage() {}
 
 func (x *ForwardQueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -257,7 +228,7 @@ func (x *ForwardQueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardQueryRequest.ProtoReflect.Descriptor instead.
 func (*ForwardQueryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ForwardQueryRequest) GetHeader() *Header {
@@ -284,7 +255,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -296,7 +267,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -309,7 +280,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadHistoryRequest) GetHeader() *Header {
@@ -343,7 +314,7 @@ type RequestVoteRequest struct {
 
 func (x *RequestVoteRequest) Reset() {
 	*x = RequestVoteRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +326,7 @@ func (x *RequestVoteRequest) String() string {
 func (*RequestVoteRequest) ProtoMessage() {}
 
 func (x *RequestVoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +339,7 @@ func (x *RequestVoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestVoteRequest.ProtoReflect.Descriptor instead.
 func (*RequestVoteRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RequestVoteRequest) GetHeader() *Header {
@@ -431,7 +402,7 @@ type RequestVoteResponse struct {
 
 func (x *RequestVoteResponse) Reset() {
 	*x = RequestVoteResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -443,7 +414,7 @@ func (x *RequestVoteResponse) String() string {
 func (*RequestVoteResponse) ProtoMessage() {}
 
 func (x *RequestVoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -456,7 +427,7 @@ func (x *RequestVoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestVoteResponse.ProtoReflect.Descriptor instead.
 func (*RequestVoteResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RequestVoteResponse) GetHeader() *Header {
@@ -529,20 +500,23 @@ type AppendEntriesRequest struct {
 	PreviousRunningHash *uint64 `protobuf:"fixed64,12,opt,name=previous_running_hash,json=previousRunningHash,proto3,oneof" json:"previous_running_hash,omitempty"`
 	// The trace contexts of operations in entries.
 	Traces []*OperationTrace `protobuf:"bytes,13,rep,name=traces,proto3" json:"traces,omitempty"`
-	// Further entries after those in entries, all of them operations. A leader encodes them once for all followers, and uses this field only
-	// if the response headers of the stream contain raftlog-packed-operations. Little-endian, for each entry: term u64, operation_index u64,
+	// Further entries after those in entries, all of them operations. A leader encodes them once for all followers. Little-endian, for each
+	// entry: term u64, operation_index u64,
 	// running_hash u64, sequence u64, acknowledged_through u64, length of client_id u16, length of data u32, client_id, data.
 	PackedOperations []byte `protobuf:"bytes,14,opt,name=packed_operations,json=packedOperations,proto3" json:"packed_operations,omitempty"`
 	// Instead of entries and packed_operations, if an entry is of a kind of feature level 3. For each entry: its length (u32,
 	// little-endian), and its encoding in the log on disk.
 	PackedEntries []byte `protobuf:"bytes,15,opt,name=packed_entries,json=packedEntries,proto3" json:"packed_entries,omitempty"`
+	// The errors of the log time that the leader knows of, for the next leader, or empty. Pairs of the log time at which an error was noticed
+	// and its size, both in microseconds as little-endian u64: six leaps, the jump that the log time has not followed yet, and its lead.
+	ClockJumps    []byte `protobuf:"bytes,16,opt,name=clock_jumps,json=clockJumps,proto3" json:"clock_jumps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AppendEntriesRequest) Reset() {
 	*x = AppendEntriesRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +528,7 @@ func (x *AppendEntriesRequest) String() string {
 func (*AppendEntriesRequest) ProtoMessage() {}
 
 func (x *AppendEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +541,7 @@ func (x *AppendEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AppendEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AppendEntriesRequest) GetHeader() *Header {
@@ -675,6 +649,13 @@ func (x *AppendEntriesRequest) GetPackedEntries() []byte {
 	return nil
 }
 
+func (x *AppendEntriesRequest) GetClockJumps() []byte {
+	if x != nil {
+		return x.ClockJumps
+	}
+	return nil
+}
+
 type ReadAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -687,7 +668,7 @@ type ReadAnswer struct {
 
 func (x *ReadAnswer) Reset() {
 	*x = ReadAnswer{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +680,7 @@ func (x *ReadAnswer) String() string {
 func (*ReadAnswer) ProtoMessage() {}
 
 func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +693,7 @@ func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAnswer.ProtoReflect.Descriptor instead.
 func (*ReadAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReadAnswer) GetId() uint64 {
@@ -763,9 +744,9 @@ type AppendEntriesResponse struct {
 	WantsSnapshotBehind *uint64 `protobuf:"varint,12,opt,name=wants_snapshot_behind,json=wantsSnapshotBehind,proto3,oneof" json:"wants_snapshot_behind,omitempty"`
 	// The follower's replicator cannot execute operations: it is disconnected, or its executor fails.
 	ExecutionFails bool `protobuf:"varint,13,opt,name=execution_fails,json=executionFails,proto3" json:"execution_fails,omitempty"`
-	// The highest feature level that the follower's replicator supports; 0 while it is not connected, and from old versions.
+	// The highest feature level that the follower's replicator supports; 0 while it is not connected.
 	ReplicatorFeatureLevel uint32 `protobuf:"varint,14,opt,name=replicator_feature_level,json=replicatorFeatureLevel,proto3" json:"replicator_feature_level,omitempty"`
-	// The follower keeps its whole log (--retain-all).
+	// The follower keeps its history.
 	RetainAll bool `protobuf:"varint,15,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	// With retain_all: the follower's log on disk begins after this log index.
 	HistoryAfterLogIndex uint64 `protobuf:"varint,16,opt,name=history_after_log_index,json=historyAfterLogIndex,proto3" json:"history_after_log_index,omitempty"`
@@ -777,17 +758,19 @@ type AppendEntriesResponse struct {
 	// The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
 	// uncommitted. 0 from versions without such a reserve.
 	ReservedBytes uint64 `protobuf:"varint,19,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
-	// The sender's replicator has last reported another executor than none, so the leader refuses erasures.
+	// The sender's replicator has last reported another executor than none. A leader that does not know the field executor reads this.
 	HasExecutor bool `protobuf:"varint,20,opt,name=has_executor,json=hasExecutor,proto3" json:"has_executor,omitempty"`
-	// The follower's memory limits and volumes suffice for a pool of this many open queues. Absent from old versions.
+	// The follower's memory limits and volumes suffice for a pool of this many open queues.
 	AffordablePoolSize *uint32 `protobuf:"varint,21,opt,name=affordable_pool_size,json=affordablePoolSize,proto3,oneof" json:"affordable_pool_size,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The executor that the follower's replicator has last reported.
+	Executor      FollowerExecutor `protobuf:"varint,22,opt,name=executor,proto3,enum=raftlog.v1.FollowerExecutor" json:"executor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AppendEntriesResponse) Reset() {
 	*x = AppendEntriesResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -799,7 +782,7 @@ func (x *AppendEntriesResponse) String() string {
 func (*AppendEntriesResponse) ProtoMessage() {}
 
 func (x *AppendEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -812,7 +795,7 @@ func (x *AppendEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AppendEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AppendEntriesResponse) GetHeader() *Header {
@@ -962,6 +945,13 @@ func (x *AppendEntriesResponse) GetAffordablePoolSize() uint32 {
 	return 0
 }
 
+func (x *AppendEntriesResponse) GetExecutor() FollowerExecutor {
+	if x != nil {
+		return x.Executor
+	}
+	return FollowerExecutor_FOLLOWER_EXECUTOR_UNSPECIFIED
+}
+
 // Where to look for the last common entry (Raft paper, section 5.3).
 type Conflict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -976,7 +966,7 @@ type Conflict struct {
 
 func (x *Conflict) Reset() {
 	*x = Conflict{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -988,7 +978,7 @@ func (x *Conflict) String() string {
 func (*Conflict) ProtoMessage() {}
 
 func (x *Conflict) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1001,7 +991,7 @@ func (x *Conflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conflict.ProtoReflect.Descriptor instead.
 func (*Conflict) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Conflict) GetPreviousLogIndex() uint64 {
@@ -1035,7 +1025,7 @@ type TimeoutNowRequest struct {
 
 func (x *TimeoutNowRequest) Reset() {
 	*x = TimeoutNowRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1047,7 +1037,7 @@ func (x *TimeoutNowRequest) String() string {
 func (*TimeoutNowRequest) ProtoMessage() {}
 
 func (x *TimeoutNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1060,7 +1050,7 @@ func (x *TimeoutNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeoutNowRequest.ProtoReflect.Descriptor instead.
 func (*TimeoutNowRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TimeoutNowRequest) GetHeader() *Header {
@@ -1085,7 +1075,7 @@ type TimeoutNowResponse struct {
 
 func (x *TimeoutNowResponse) Reset() {
 	*x = TimeoutNowResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1097,7 +1087,7 @@ func (x *TimeoutNowResponse) String() string {
 func (*TimeoutNowResponse) ProtoMessage() {}
 
 func (x *TimeoutNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1110,7 +1100,7 @@ func (x *TimeoutNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeoutNowResponse.ProtoReflect.Descriptor instead.
 func (*TimeoutNowResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{11}
 }
 
 type CompareHashRequest struct {
@@ -1127,7 +1117,7 @@ type CompareHashRequest struct {
 
 func (x *CompareHashRequest) Reset() {
 	*x = CompareHashRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1129,7 @@ func (x *CompareHashRequest) String() string {
 func (*CompareHashRequest) ProtoMessage() {}
 
 func (x *CompareHashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1142,7 @@ func (x *CompareHashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareHashRequest.ProtoReflect.Descriptor instead.
 func (*CompareHashRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CompareHashRequest) GetHeader() *Header {
@@ -1197,7 +1187,7 @@ type CompareHashResponse struct {
 
 func (x *CompareHashResponse) Reset() {
 	*x = CompareHashResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1199,7 @@ func (x *CompareHashResponse) String() string {
 func (*CompareHashResponse) ProtoMessage() {}
 
 func (x *CompareHashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1212,7 @@ func (x *CompareHashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareHashResponse.ProtoReflect.Descriptor instead.
 func (*CompareHashResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CompareHashResponse) GetHeader() *Header {
@@ -1265,7 +1255,7 @@ type AnnounceAddressesRequest struct {
 
 func (x *AnnounceAddressesRequest) Reset() {
 	*x = AnnounceAddressesRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1267,7 @@ func (x *AnnounceAddressesRequest) String() string {
 func (*AnnounceAddressesRequest) ProtoMessage() {}
 
 func (x *AnnounceAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1280,7 @@ func (x *AnnounceAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceAddressesRequest.ProtoReflect.Descriptor instead.
 func (*AnnounceAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AnnounceAddressesRequest) GetHeader() *Header {
@@ -1322,7 +1312,7 @@ type AnnounceAddressesResponse struct {
 
 func (x *AnnounceAddressesResponse) Reset() {
 	*x = AnnounceAddressesResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1324,7 @@ func (x *AnnounceAddressesResponse) String() string {
 func (*AnnounceAddressesResponse) ProtoMessage() {}
 
 func (x *AnnounceAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1337,7 @@ func (x *AnnounceAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceAddressesResponse.ProtoReflect.Descriptor instead.
 func (*AnnounceAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{15}
 }
 
 type InstallSnapshotRequest struct {
@@ -1367,7 +1357,7 @@ type InstallSnapshotRequest struct {
 
 func (x *InstallSnapshotRequest) Reset() {
 	*x = InstallSnapshotRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1369,7 @@ func (x *InstallSnapshotRequest) String() string {
 func (*InstallSnapshotRequest) ProtoMessage() {}
 
 func (x *InstallSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1382,7 @@ func (x *InstallSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InstallSnapshotRequest) GetHeader() *Header {
@@ -1458,7 +1448,7 @@ func (*InstallSnapshotRequest_Offer) isInstallSnapshotRequest_Part() {}
 
 func (*InstallSnapshotRequest_Data) isInstallSnapshotRequest_Part() {}
 
-// A member with --retain-all copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
+// A member that keeps its history copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
 // these facts yet.
 type HistoryOffer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1470,13 +1460,15 @@ type HistoryOffer struct {
 	// The cluster that this cluster was recovered from, and the last operation that needs no further execution.
 	Parent           *Parent `protobuf:"bytes,4,opt,name=parent,proto3" json:"parent,omitempty"`
 	ExecutedByParent uint64  `protobuf:"varint,5,opt,name=executed_by_parent,json=executedByParent,proto3" json:"executed_by_parent,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The cluster's committed feature level; 0 if the leader does not state it.
+	FeatureLevel  uint32 `protobuf:"varint,6,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryOffer) Reset() {
 	*x = HistoryOffer{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1480,7 @@ func (x *HistoryOffer) String() string {
 func (*HistoryOffer) ProtoMessage() {}
 
 func (x *HistoryOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1493,7 @@ func (x *HistoryOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOffer.ProtoReflect.Descriptor instead.
 func (*HistoryOffer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HistoryOffer) GetAfterLogIndex() uint64 {
@@ -1539,6 +1531,13 @@ func (x *HistoryOffer) GetExecutedByParent() uint64 {
 	return 0
 }
 
+func (x *HistoryOffer) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
 // Identifies a snapshot. Snapshots with equal manifests are equal, so that a receiver can continue with the data that it already has.
 type SnapshotManifest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1556,7 +1555,7 @@ type SnapshotManifest struct {
 
 func (x *SnapshotManifest) Reset() {
 	*x = SnapshotManifest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1567,7 @@ func (x *SnapshotManifest) String() string {
 func (*SnapshotManifest) ProtoMessage() {}
 
 func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1580,7 @@ func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotManifest.ProtoReflect.Descriptor instead.
 func (*SnapshotManifest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SnapshotManifest) GetLastLogIndex() uint64 {
@@ -1635,7 +1634,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1646,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1659,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SnapshotPart) GetLastLogIndex() uint64 {
@@ -1712,7 +1711,7 @@ type InstallSnapshotResponse struct {
 
 func (x *InstallSnapshotResponse) Reset() {
 	*x = InstallSnapshotResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1724,7 +1723,7 @@ func (x *InstallSnapshotResponse) String() string {
 func (*InstallSnapshotResponse) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1737,7 +1736,7 @@ func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InstallSnapshotResponse) GetHeader() *Header {
@@ -1851,7 +1850,7 @@ type InstallSnapshotResponse_Installed struct {
 
 func (x *InstallSnapshotResponse_Installed) Reset() {
 	*x = InstallSnapshotResponse_Installed{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[23]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +1862,7 @@ func (x *InstallSnapshotResponse_Installed) String() string {
 func (*InstallSnapshotResponse_Installed) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[23]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +1875,7 @@ func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use InstallSnapshotResponse_Installed.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Installed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{22, 0}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type InstallSnapshotResponse_Refused struct {
@@ -1889,7 +1888,7 @@ type InstallSnapshotResponse_Refused struct {
 
 func (x *InstallSnapshotResponse_Refused) Reset() {
 	*x = InstallSnapshotResponse_Refused{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[24]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +1900,7 @@ func (x *InstallSnapshotResponse_Refused) String() string {
 func (*InstallSnapshotResponse_Refused) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[24]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +1913,7 @@ func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse_Refused.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Refused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{22, 1}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20, 1}
 }
 
 func (x *InstallSnapshotResponse_Refused) GetWhy() string {
@@ -1929,11 +1928,7 @@ var File_raftlog_v1_raft_proto protoreflect.FileDescriptor
 const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\n" +
 	"\x15raftlog/v1/raft.proto\x12\n" +
-	"raftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/operations.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"q\n" +
-	"\x15ReportArchiverRequest\x12*\n" +
-	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12,\n" +
-	"\x04call\x18\x02 \x01(\v2\x18.raftlog.v1.ArchiverCallR\x04call\"\x18\n" +
-	"\x16ReportArchiverResponse\"z\n" +
+	"raftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/operations.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"z\n" +
 	"\x12ReadResultsRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x1d\n" +
 	"\n" +
@@ -1962,7 +1957,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\bpre_vote\x18\x04 \x01(\bR\apreVote\x12\x1d\n" +
 	"\n" +
 	"removed_by\x18\x05 \x01(\x04R\tremovedBy\x12$\n" +
-	"\x0egranted_if_all\x18\x06 \x01(\bR\fgrantedIfAll\"\xca\x05\n" +
+	"\x0egranted_if_all\x18\x06 \x01(\bR\fgrantedIfAll\"\xeb\x05\n" +
 	"\x14AppendEntriesRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12,\n" +
@@ -1979,13 +1974,15 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x15previous_running_hash\x18\f \x01(\x06H\x00R\x13previousRunningHash\x88\x01\x01\x122\n" +
 	"\x06traces\x18\r \x03(\v2\x1a.raftlog.v1.OperationTraceR\x06traces\x12+\n" +
 	"\x11packed_operations\x18\x0e \x01(\fR\x10packedOperations\x12%\n" +
-	"\x0epacked_entries\x18\x0f \x01(\fR\rpackedEntriesB\x18\n" +
+	"\x0epacked_entries\x18\x0f \x01(\fR\rpackedEntries\x12\x1f\n" +
+	"\vclock_jumps\x18\x10 \x01(\fR\n" +
+	"clockJumpsB\x18\n" +
 	"\x16_previous_running_hash\"_\n" +
 	"\n" +
 	"ReadAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x0foperation_index\x18\x02 \x01(\x04R\x0eoperationIndex\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\bR\arefused\"\x8d\a\n" +
+	"\arefused\x18\x03 \x01(\bR\arefused\"\xc7\a\n" +
 	"\x15AppendEntriesResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -2009,7 +2006,8 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\awatched\x18\x12 \x01(\bR\awatched\x12%\n" +
 	"\x0ereserved_bytes\x18\x13 \x01(\x04R\rreservedBytes\x12!\n" +
 	"\fhas_executor\x18\x14 \x01(\bR\vhasExecutor\x125\n" +
-	"\x14affordable_pool_size\x18\x15 \x01(\rH\x01R\x12affordablePoolSize\x88\x01\x01B\x18\n" +
+	"\x14affordable_pool_size\x18\x15 \x01(\rH\x01R\x12affordablePoolSize\x88\x01\x01\x128\n" +
+	"\bexecutor\x18\x16 \x01(\x0e2\x1c.raftlog.v1.FollowerExecutorR\bexecutorB\x18\n" +
 	"\x16_wants_snapshot_behindB\x17\n" +
 	"\x15_affordable_pool_size\"{\n" +
 	"\bConflict\x12,\n" +
@@ -2041,13 +2039,14 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x05offer\x18\x03 \x01(\v2\x1c.raftlog.v1.SnapshotManifestH\x00R\x05offer\x12.\n" +
 	"\x04data\x18\x04 \x01(\v2\x18.raftlog.v1.SnapshotPartH\x00R\x04data\x122\n" +
 	"\ahistory\x18\x05 \x01(\v2\x18.raftlog.v1.HistoryOfferR\ahistoryB\x06\n" +
-	"\x04part\"\xfa\x01\n" +
+	"\x04part\"\x9f\x02\n" +
 	"\fHistoryOffer\x12&\n" +
 	"\x0fafter_log_index\x18\x01 \x01(\x04R\rafterLogIndex\x12'\n" +
 	"\x05after\x18\x02 \x01(\v2\x11.raftlog.v1.PlaceR\x05after\x12?\n" +
 	"\rconfiguration\x18\x03 \x01(\v2\x19.raftlog.v1.ConfigurationR\rconfiguration\x12*\n" +
 	"\x06parent\x18\x04 \x01(\v2\x12.raftlog.v1.ParentR\x06parent\x12,\n" +
-	"\x12executed_by_parent\x18\x05 \x01(\x04R\x10executedByParent\"\xa0\x01\n" +
+	"\x12executed_by_parent\x18\x05 \x01(\x04R\x10executedByParent\x12#\n" +
+	"\rfeature_level\x18\x06 \x01(\rR\ffeatureLevel\"\xa0\x01\n" +
 	"\x10SnapshotManifest\x12$\n" +
 	"\x0elast_log_index\x18\x01 \x01(\x04R\flastLogIndex\x12\"\n" +
 	"\rlast_log_term\x18\x02 \x01(\x04R\vlastLogTerm\x12\x1a\n" +
@@ -2071,7 +2070,13 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\tInstalled\x1a\x1b\n" +
 	"\aRefused\x12\x10\n" +
 	"\x03why\x18\x01 \x01(\tR\x03whyB\b\n" +
-	"\x06answer2\xce\x06\n" +
+	"\x06answer*\xa8\x01\n" +
+	"\x10FollowerExecutor\x12!\n" +
+	"\x1dFOLLOWER_EXECUTOR_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19FOLLOWER_EXECUTOR_UNKNOWN\x10\x01\x12\x1a\n" +
+	"\x16FOLLOWER_EXECUTOR_NONE\x10\x02\x12\x19\n" +
+	"\x15FOLLOWER_EXECUTOR_LOG\x10\x03\x12\x1b\n" +
+	"\x17FOLLOWER_EXECUTOR_OTHER\x10\x042\xf5\x05\n" +
 	"\x04Raft\x12N\n" +
 	"\vRequestVote\x12\x1e.raftlog.v1.RequestVoteRequest\x1a\x1f.raftlog.v1.RequestVoteResponse\x12X\n" +
 	"\rAppendEntries\x12 .raftlog.v1.AppendEntriesRequest\x1a!.raftlog.v1.AppendEntriesResponse(\x010\x01\x12^\n" +
@@ -2082,8 +2087,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x11AnnounceAddresses\x12$.raftlog.v1.AnnounceAddressesRequest\x1a%.raftlog.v1.AnnounceAddressesResponse\x12H\n" +
 	"\vReadHistory\x12\x1e.raftlog.v1.ReadHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswer\x12N\n" +
 	"\vReadResults\x12\x1e.raftlog.v1.ReadResultsRequest\x1a\x1f.raftlog.v1.ReadResultsResponse\x12J\n" +
-	"\fForwardQuery\x12\x1f.raftlog.v1.ForwardQueryRequest\x1a\x19.raftlog.v1.QueryResponse\x12W\n" +
-	"\x0eReportArchiver\x12!.raftlog.v1.ReportArchiverRequest\x1a\".raftlog.v1.ReportArchiverResponseB8\n" +
+	"\fForwardQuery\x12\x1f.raftlog.v1.ForwardQueryRequest\x1a\x19.raftlog.v1.QueryResponseB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
@@ -2098,104 +2102,100 @@ func file_raftlog_v1_raft_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_raft_proto_rawDescData
 }
 
-var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_raftlog_v1_raft_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_raftlog_v1_raft_proto_goTypes = []any{
-	(*ReportArchiverRequest)(nil),             // 0: raftlog.v1.ReportArchiverRequest
-	(*ReportArchiverResponse)(nil),            // 1: raftlog.v1.ReportArchiverResponse
-	(*ReadResultsRequest)(nil),                // 2: raftlog.v1.ReadResultsRequest
-	(*ReadResultsResponse)(nil),               // 3: raftlog.v1.ReadResultsResponse
-	(*ForwardQueryRequest)(nil),               // 4: raftlog.v1.ForwardQueryRequest
-	(*ReadHistoryRequest)(nil),                // 5: raftlog.v1.ReadHistoryRequest
-	(*RequestVoteRequest)(nil),                // 6: raftlog.v1.RequestVoteRequest
-	(*RequestVoteResponse)(nil),               // 7: raftlog.v1.RequestVoteResponse
-	(*AppendEntriesRequest)(nil),              // 8: raftlog.v1.AppendEntriesRequest
-	(*ReadAnswer)(nil),                        // 9: raftlog.v1.ReadAnswer
-	(*AppendEntriesResponse)(nil),             // 10: raftlog.v1.AppendEntriesResponse
-	(*Conflict)(nil),                          // 11: raftlog.v1.Conflict
-	(*TimeoutNowRequest)(nil),                 // 12: raftlog.v1.TimeoutNowRequest
-	(*TimeoutNowResponse)(nil),                // 13: raftlog.v1.TimeoutNowResponse
-	(*CompareHashRequest)(nil),                // 14: raftlog.v1.CompareHashRequest
-	(*CompareHashResponse)(nil),               // 15: raftlog.v1.CompareHashResponse
-	(*AnnounceAddressesRequest)(nil),          // 16: raftlog.v1.AnnounceAddressesRequest
-	(*AnnounceAddressesResponse)(nil),         // 17: raftlog.v1.AnnounceAddressesResponse
-	(*InstallSnapshotRequest)(nil),            // 18: raftlog.v1.InstallSnapshotRequest
-	(*HistoryOffer)(nil),                      // 19: raftlog.v1.HistoryOffer
-	(*SnapshotManifest)(nil),                  // 20: raftlog.v1.SnapshotManifest
-	(*SnapshotPart)(nil),                      // 21: raftlog.v1.SnapshotPart
-	(*InstallSnapshotResponse)(nil),           // 22: raftlog.v1.InstallSnapshotResponse
-	(*InstallSnapshotResponse_Installed)(nil), // 23: raftlog.v1.InstallSnapshotResponse.Installed
-	(*InstallSnapshotResponse_Refused)(nil),   // 24: raftlog.v1.InstallSnapshotResponse.Refused
-	(*Header)(nil),                            // 25: raftlog.v1.Header
-	(*ArchiverCall)(nil),                      // 26: raftlog.v1.ArchiverCall
-	(*StateResults)(nil),                      // 27: raftlog.v1.StateResults
-	(*QueryRequest)(nil),                      // 28: raftlog.v1.QueryRequest
-	(*HistoryQuestion)(nil),                   // 29: raftlog.v1.HistoryQuestion
-	(*Entry)(nil),                             // 30: raftlog.v1.Entry
-	(*Member)(nil),                            // 31: raftlog.v1.Member
-	(*OperationTrace)(nil),                    // 32: raftlog.v1.OperationTrace
-	(*Place)(nil),                             // 33: raftlog.v1.Place
-	(*Configuration)(nil),                     // 34: raftlog.v1.Configuration
-	(*Parent)(nil),                            // 35: raftlog.v1.Parent
-	(*HistoryAnswer)(nil),                     // 36: raftlog.v1.HistoryAnswer
-	(*QueryResponse)(nil),                     // 37: raftlog.v1.QueryResponse
+	(FollowerExecutor)(0),                     // 0: raftlog.v1.FollowerExecutor
+	(*ReadResultsRequest)(nil),                // 1: raftlog.v1.ReadResultsRequest
+	(*ReadResultsResponse)(nil),               // 2: raftlog.v1.ReadResultsResponse
+	(*ForwardQueryRequest)(nil),               // 3: raftlog.v1.ForwardQueryRequest
+	(*ReadHistoryRequest)(nil),                // 4: raftlog.v1.ReadHistoryRequest
+	(*RequestVoteRequest)(nil),                // 5: raftlog.v1.RequestVoteRequest
+	(*RequestVoteResponse)(nil),               // 6: raftlog.v1.RequestVoteResponse
+	(*AppendEntriesRequest)(nil),              // 7: raftlog.v1.AppendEntriesRequest
+	(*ReadAnswer)(nil),                        // 8: raftlog.v1.ReadAnswer
+	(*AppendEntriesResponse)(nil),             // 9: raftlog.v1.AppendEntriesResponse
+	(*Conflict)(nil),                          // 10: raftlog.v1.Conflict
+	(*TimeoutNowRequest)(nil),                 // 11: raftlog.v1.TimeoutNowRequest
+	(*TimeoutNowResponse)(nil),                // 12: raftlog.v1.TimeoutNowResponse
+	(*CompareHashRequest)(nil),                // 13: raftlog.v1.CompareHashRequest
+	(*CompareHashResponse)(nil),               // 14: raftlog.v1.CompareHashResponse
+	(*AnnounceAddressesRequest)(nil),          // 15: raftlog.v1.AnnounceAddressesRequest
+	(*AnnounceAddressesResponse)(nil),         // 16: raftlog.v1.AnnounceAddressesResponse
+	(*InstallSnapshotRequest)(nil),            // 17: raftlog.v1.InstallSnapshotRequest
+	(*HistoryOffer)(nil),                      // 18: raftlog.v1.HistoryOffer
+	(*SnapshotManifest)(nil),                  // 19: raftlog.v1.SnapshotManifest
+	(*SnapshotPart)(nil),                      // 20: raftlog.v1.SnapshotPart
+	(*InstallSnapshotResponse)(nil),           // 21: raftlog.v1.InstallSnapshotResponse
+	(*InstallSnapshotResponse_Installed)(nil), // 22: raftlog.v1.InstallSnapshotResponse.Installed
+	(*InstallSnapshotResponse_Refused)(nil),   // 23: raftlog.v1.InstallSnapshotResponse.Refused
+	(*Header)(nil),                            // 24: raftlog.v1.Header
+	(*StateResults)(nil),                      // 25: raftlog.v1.StateResults
+	(*QueryRequest)(nil),                      // 26: raftlog.v1.QueryRequest
+	(*HistoryQuestion)(nil),                   // 27: raftlog.v1.HistoryQuestion
+	(*Entry)(nil),                             // 28: raftlog.v1.Entry
+	(*Member)(nil),                            // 29: raftlog.v1.Member
+	(*OperationTrace)(nil),                    // 30: raftlog.v1.OperationTrace
+	(*Place)(nil),                             // 31: raftlog.v1.Place
+	(*Configuration)(nil),                     // 32: raftlog.v1.Configuration
+	(*Parent)(nil),                            // 33: raftlog.v1.Parent
+	(*HistoryAnswer)(nil),                     // 34: raftlog.v1.HistoryAnswer
+	(*QueryResponse)(nil),                     // 35: raftlog.v1.QueryResponse
 }
 var file_raftlog_v1_raft_proto_depIdxs = []int32{
-	25, // 0: raftlog.v1.ReportArchiverRequest.header:type_name -> raftlog.v1.Header
-	26, // 1: raftlog.v1.ReportArchiverRequest.call:type_name -> raftlog.v1.ArchiverCall
-	25, // 2: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
-	27, // 3: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
-	25, // 4: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
-	28, // 5: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
-	25, // 6: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
-	29, // 7: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	25, // 8: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
-	25, // 9: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
-	25, // 10: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
-	30, // 11: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
-	9,  // 12: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
-	31, // 13: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
-	32, // 14: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
-	25, // 15: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
-	11, // 16: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
-	25, // 17: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
-	25, // 18: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
-	25, // 19: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
-	25, // 20: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
-	25, // 21: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
-	20, // 22: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
-	21, // 23: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
-	19, // 24: raftlog.v1.InstallSnapshotRequest.history:type_name -> raftlog.v1.HistoryOffer
-	33, // 25: raftlog.v1.HistoryOffer.after:type_name -> raftlog.v1.Place
-	34, // 26: raftlog.v1.HistoryOffer.configuration:type_name -> raftlog.v1.Configuration
-	35, // 27: raftlog.v1.HistoryOffer.parent:type_name -> raftlog.v1.Parent
-	25, // 28: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
-	23, // 29: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
-	24, // 30: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
-	6,  // 31: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
-	8,  // 32: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
-	18, // 33: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
-	12, // 34: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
-	14, // 35: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
-	16, // 36: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
-	5,  // 37: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
-	2,  // 38: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
-	4,  // 39: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
-	0,  // 40: raftlog.v1.Raft.ReportArchiver:input_type -> raftlog.v1.ReportArchiverRequest
-	7,  // 41: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
-	10, // 42: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
-	22, // 43: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
-	13, // 44: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
-	15, // 45: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
-	17, // 46: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
-	36, // 47: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
-	3,  // 48: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
-	37, // 49: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
-	1,  // 50: raftlog.v1.Raft.ReportArchiver:output_type -> raftlog.v1.ReportArchiverResponse
-	41, // [41:51] is the sub-list for method output_type
-	31, // [31:41] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	24, // 0: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
+	25, // 1: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
+	24, // 2: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
+	26, // 3: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
+	24, // 4: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
+	27, // 5: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	24, // 6: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
+	24, // 7: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
+	24, // 8: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
+	28, // 9: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
+	8,  // 10: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
+	29, // 11: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
+	30, // 12: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
+	24, // 13: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
+	10, // 14: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
+	0,  // 15: raftlog.v1.AppendEntriesResponse.executor:type_name -> raftlog.v1.FollowerExecutor
+	24, // 16: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
+	24, // 17: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
+	24, // 18: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
+	24, // 19: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
+	24, // 20: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
+	19, // 21: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
+	20, // 22: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
+	18, // 23: raftlog.v1.InstallSnapshotRequest.history:type_name -> raftlog.v1.HistoryOffer
+	31, // 24: raftlog.v1.HistoryOffer.after:type_name -> raftlog.v1.Place
+	32, // 25: raftlog.v1.HistoryOffer.configuration:type_name -> raftlog.v1.Configuration
+	33, // 26: raftlog.v1.HistoryOffer.parent:type_name -> raftlog.v1.Parent
+	24, // 27: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
+	22, // 28: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
+	23, // 29: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
+	5,  // 30: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
+	7,  // 31: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
+	17, // 32: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
+	11, // 33: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
+	13, // 34: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
+	15, // 35: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
+	4,  // 36: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
+	1,  // 37: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
+	3,  // 38: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
+	6,  // 39: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
+	9,  // 40: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
+	21, // 41: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
+	12, // 42: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
+	14, // 43: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
+	16, // 44: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
+	34, // 45: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
+	2,  // 46: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
+	35, // 47: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
+	39, // [39:48] is the sub-list for method output_type
+	30, // [30:39] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_raft_proto_init() }
@@ -2208,13 +2208,13 @@ func file_raftlog_v1_raft_proto_init() {
 	file_raftlog_v1_operations_proto_init()
 	file_raftlog_v1_replicator_proto_init()
 	file_raftlog_v1_trace_proto_init()
+	file_raftlog_v1_raft_proto_msgTypes[6].OneofWrappers = []any{}
 	file_raftlog_v1_raft_proto_msgTypes[8].OneofWrappers = []any{}
-	file_raftlog_v1_raft_proto_msgTypes[10].OneofWrappers = []any{}
-	file_raftlog_v1_raft_proto_msgTypes[18].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[16].OneofWrappers = []any{
 		(*InstallSnapshotRequest_Offer)(nil),
 		(*InstallSnapshotRequest_Data)(nil),
 	}
-	file_raftlog_v1_raft_proto_msgTypes[22].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[20].OneofWrappers = []any{
 		(*InstallSnapshotResponse_GoOnAt)(nil),
 		(*InstallSnapshotResponse_Received)(nil),
 		(*InstallSnapshotResponse_Installed_)(nil),
@@ -2225,13 +2225,14 @@ func file_raftlog_v1_raft_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_raft_proto_rawDesc), len(file_raftlog_v1_raft_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   25,
+			NumEnums:      1,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_raftlog_v1_raft_proto_goTypes,
 		DependencyIndexes: file_raftlog_v1_raft_proto_depIdxs,
+		EnumInfos:         file_raftlog_v1_raft_proto_enumTypes,
 		MessageInfos:      file_raftlog_v1_raft_proto_msgTypes,
 	}.Build()
 	File_raftlog_v1_raft_proto = out.File

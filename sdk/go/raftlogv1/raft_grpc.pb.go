@@ -27,7 +27,6 @@ const (
 	Raft_ReadHistory_FullMethodName       = "/raftlog.v1.Raft/ReadHistory"
 	Raft_ReadResults_FullMethodName       = "/raftlog.v1.Raft/ReadResults"
 	Raft_ForwardQuery_FullMethodName      = "/raftlog.v1.Raft/ForwardQuery"
-	Raft_ReportArchiver_FullMethodName    = "/raftlog.v1.Raft/ReportArchiver"
 )
 
 // RaftClient is the client API for Raft service.
@@ -56,8 +55,6 @@ type RaftClient interface {
 	// Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
 	// unless this member's state machine is sound.
 	ForwardQuery(ctx context.Context, in *ForwardQueryRequest, opts ...grpc.CallOption) (*QueryResponse, error)
-	// Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
-	ReportArchiver(ctx context.Context, in *ReportArchiverRequest, opts ...grpc.CallOption) (*ReportArchiverResponse, error)
 }
 
 type raftClient struct {
@@ -164,16 +161,6 @@ func (c *raftClient) ForwardQuery(ctx context.Context, in *ForwardQueryRequest, 
 	return out, nil
 }
 
-func (c *raftClient) ReportArchiver(ctx context.Context, in *ReportArchiverRequest, opts ...grpc.CallOption) (*ReportArchiverResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReportArchiverResponse)
-	err := c.cc.Invoke(ctx, Raft_ReportArchiver_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // RaftServer is the server API for Raft service.
 // All implementations must embed UnimplementedRaftServer
 // for forward compatibility.
@@ -200,8 +187,6 @@ type RaftServer interface {
 	// Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
 	// unless this member's state machine is sound.
 	ForwardQuery(context.Context, *ForwardQueryRequest) (*QueryResponse, error)
-	// Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
-	ReportArchiver(context.Context, *ReportArchiverRequest) (*ReportArchiverResponse, error)
 	mustEmbedUnimplementedRaftServer()
 }
 
@@ -238,9 +223,6 @@ func (UnimplementedRaftServer) ReadResults(context.Context, *ReadResultsRequest)
 }
 func (UnimplementedRaftServer) ForwardQuery(context.Context, *ForwardQueryRequest) (*QueryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForwardQuery not implemented")
-}
-func (UnimplementedRaftServer) ReportArchiver(context.Context, *ReportArchiverRequest) (*ReportArchiverResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ReportArchiver not implemented")
 }
 func (UnimplementedRaftServer) mustEmbedUnimplementedRaftServer() {}
 func (UnimplementedRaftServer) testEmbeddedByValue()              {}
@@ -403,24 +385,6 @@ func _Raft_ForwardQuery_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Raft_ReportArchiver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReportArchiverRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(RaftServer).ReportArchiver(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Raft_ReportArchiver_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(RaftServer).ReportArchiver(ctx, req.(*ReportArchiverRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Raft_ServiceDesc is the grpc.ServiceDesc for Raft service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -455,10 +419,6 @@ var Raft_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ForwardQuery",
 			Handler:    _Raft_ForwardQuery_Handler,
-		},
-		{
-			MethodName: "ReportArchiver",
-			Handler:    _Raft_ReportArchiver_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -334,6 +334,8 @@ type HistoryQuestion struct {
 	//	*HistoryQuestion_Erasure
 	//	*HistoryQuestion_CutoffsInCluster
 	//	*HistoryQuestion_FiredBeforeErasure
+	//	*HistoryQuestion_WithdrawnSettings
+	//	*HistoryQuestion_OldImports
 	//	*HistoryQuestion_ScheduleOutcomes
 	Wanted        isHistoryQuestion_Wanted `protobuf_oneof:"wanted"`
 	unknownFields protoimpl.UnknownFields
@@ -479,13 +481,31 @@ func (x *HistoryQuestion) GetCutoffsInCluster() uint64 {
 	return 0
 }
 
-func (x *HistoryQuestion) GetFiredBeforeErasure() bool {
+func (x *HistoryQuestion) GetFiredBeforeErasure() uint64 {
 	if x != nil {
 		if x, ok := x.Wanted.(*HistoryQuestion_FiredBeforeErasure); ok {
 			return x.FiredBeforeErasure
 		}
 	}
-	return false
+	return 0
+}
+
+func (x *HistoryQuestion) GetWithdrawnSettings() *EraseRequest {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_WithdrawnSettings); ok {
+			return x.WithdrawnSettings
+		}
+	}
+	return nil
+}
+
+func (x *HistoryQuestion) GetOldImports() *EraseRequest {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_OldImports); ok {
+			return x.OldImports
+		}
+	}
+	return nil
 }
 
 func (x *HistoryQuestion) GetScheduleOutcomes() *ScheduleOperations {
@@ -554,8 +574,19 @@ type HistoryQuestion_CutoffsInCluster struct {
 }
 
 type HistoryQuestion_FiredBeforeErasure struct {
-	// The operations from from_index on that schedules have fired which the $erase at to_index selects, as HistoryPart.indexes.
-	FiredBeforeErasure bool `protobuf:"varint,12,opt,name=fired_before_erasure,json=firedBeforeErasure,proto3,oneof"`
+	// The operations from from_index to to_index to which schedules have copied what the $erase at this index selects, as
+	// HistoryPart.indexes.
+	FiredBeforeErasure uint64 `protobuf:"varint,12,opt,name=fired_before_erasure,json=firedBeforeErasure,proto3,oneof"`
+}
+
+type HistoryQuestion_WithdrawnSettings struct {
+	// The cancelled or replaced settings in the range that this erasure by time selects, as HistoryPart.indexes.
+	WithdrawnSettings *EraseRequest `protobuf:"bytes,21,opt,name=withdrawn_settings,json=withdrawnSettings,proto3,oneof"`
+}
+
+type HistoryQuestion_OldImports struct {
+	// The operations in the range that it selects by their header original-time, in the same form.
+	OldImports *EraseRequest `protobuf:"bytes,22,opt,name=old_imports,json=oldImports,proto3,oneof"`
 }
 
 type HistoryQuestion_ScheduleOutcomes struct {
@@ -578,6 +609,10 @@ func (*HistoryQuestion_Erasure) isHistoryQuestion_Wanted() {}
 func (*HistoryQuestion_CutoffsInCluster) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_FiredBeforeErasure) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_WithdrawnSettings) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_OldImports) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_ScheduleOutcomes) isHistoryQuestion_Wanted() {}
 
@@ -680,7 +715,7 @@ type HistoryPart struct {
 	Erasure *MemberErasure `protobuf:"bytes,6,opt,name=erasure,proto3" json:"erasure,omitempty"`
 	// A JSON object with the last expired index of each prefix. Empty if there is none.
 	Cutoffs []byte `protobuf:"bytes,7,opt,name=cutoffs,proto3" json:"cutoffs,omitempty"`
-	// With range, the settings of schedules that the erasure has to select too. Otherwise fired operations.
+	// With range, the settings of schedules that the erasure has to select too. Otherwise the operations that were found.
 	Indexes          []uint64                    `protobuf:"varint,8,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
 	ScheduleOutcomes []*ScheduleOperationOutcome `protobuf:"bytes,15,rep,name=schedule_outcomes,json=scheduleOutcomes,proto3" json:"schedule_outcomes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
@@ -831,8 +866,10 @@ type ScheduleOperationOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DueTimeMicros uint64                 `protobuf:"varint,1,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
 	Cancelled     bool                   `protobuf:"varint,2,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Operations that the outcome depends on may have expired or been erased since, so an earlier response may have been another.
+	MayHaveChanged bool `protobuf:"varint,3,opt,name=may_have_changed,json=mayHaveChanged,proto3" json:"may_have_changed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ScheduleOperationOutcome) Reset() {
@@ -879,6 +916,13 @@ func (x *ScheduleOperationOutcome) GetCancelled() bool {
 	return false
 }
 
+func (x *ScheduleOperationOutcome) GetMayHaveChanged() bool {
+	if x != nil {
+		return x.MayHaveChanged
+	}
+	return false
+}
+
 // Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
 type CopiedOperations struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -894,7 +938,9 @@ type CopiedOperations struct {
 	Audited bool `protobuf:"varint,6,opt,name=audited,proto3" json:"audited,omitempty"`
 	// If the records have holes, the cutoffs that they obey: the last expired index for each prefix. A last hole may end after the range
 	// that was asked for.
-	Cutoffs       map[string]uint64 `protobuf:"bytes,7,rep,name=cutoffs,proto3" json:"cutoffs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Cutoffs map[string]uint64 `protobuf:"bytes,7,rep,name=cutoffs,proto3" json:"cutoffs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Instead of operations: the source lacks the first that was asked for, and keeps all after this one.
+	SourceBase    *Place `protobuf:"bytes,8,opt,name=source_base,json=sourceBase,proto3" json:"source_base,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,6 +1020,13 @@ func (x *CopiedOperations) GetAudited() bool {
 func (x *CopiedOperations) GetCutoffs() map[string]uint64 {
 	if x != nil {
 		return x.Cutoffs
+	}
+	return nil
+}
+
+func (x *CopiedOperations) GetSourceBase() *Place {
+	if x != nil {
+		return x.SourceBase
 	}
 	return nil
 }
@@ -1143,8 +1196,8 @@ type ConsumerCall struct {
 	//	*ConsumerCall_Resume
 	//	*ConsumerCall_Redeliver
 	Request isConsumerCall_Request `protobuf_oneof:"request"`
-	// The memory limits and volumes of all members suffice for a pool of this many open queues. Absent from old versions.
-	AffordablePoolSize *uint32 `protobuf:"varint,30,opt,name=affordable_pool_size,json=affordablePoolSize,proto3,oneof" json:"affordable_pool_size,omitempty"`
+	// The memory limits and volumes of all members suffice for a pool of this many open queues.
+	AffordablePoolSize uint32 `protobuf:"varint,30,opt,name=affordable_pool_size,json=affordablePoolSize,proto3" json:"affordable_pool_size,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1325,8 +1378,8 @@ func (x *ConsumerCall) GetRedeliver() *RedeliverRequest {
 }
 
 func (x *ConsumerCall) GetAffordablePoolSize() uint32 {
-	if x != nil && x.AffordablePoolSize != nil {
-		return *x.AffordablePoolSize
+	if x != nil {
+		return x.AffordablePoolSize
 	}
 	return 0
 }
@@ -1429,7 +1482,7 @@ type ConsumerCaller struct {
 	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// All names of the client's certificate, each in the form of name.
 	CertificateNames []string `protobuf:"bytes,7,rep,name=certificate_names,json=certificateNames,proto3" json:"certificate_names,omitempty"`
-	// Those of them to which a rule gives consume, read or admin. Empty below feature level 5.
+	// Those of them to which a rule gives consume, read or admin.
 	NamesInRules  []string `protobuf:"bytes,8,rep,name=names_in_rules,json=namesInRules,proto3" json:"names_in_rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2019,7 +2072,6 @@ type ReplicateLogRequest struct {
 	//
 	//	*ReplicateLogRequest_Hello
 	//	*ReplicateLogRequest_Start
-	//	*ReplicateLogRequest_Feed
 	//	*ReplicateLogRequest_ReadIndex
 	//	*ReplicateLogRequest_TakeSnapshot
 	//	*ReplicateLogRequest_Restore
@@ -2033,8 +2085,9 @@ type ReplicateLogRequest struct {
 	//	*ReplicateLogRequest_OutputsWanted
 	//	*ReplicateLogRequest_SealHistory
 	//	*ReplicateLogRequest_Copied
-	//	*ReplicateLogRequest_RejectOldArchivers
 	//	*ReplicateLogRequest_Cutoffs
+	//	*ReplicateLogRequest_FeatureLevel
+	//	*ReplicateLogRequest_StateSnapshot
 	Message       isReplicateLogRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2090,15 +2143,6 @@ func (x *ReplicateLogRequest) GetStart() *Start {
 	if x != nil {
 		if x, ok := x.Message.(*ReplicateLogRequest_Start); ok {
 			return x.Start
-		}
-	}
-	return nil
-}
-
-func (x *ReplicateLogRequest) GetFeed() *Feed {
-	if x != nil {
-		if x, ok := x.Message.(*ReplicateLogRequest_Feed); ok {
-			return x.Feed
 		}
 	}
 	return nil
@@ -2221,15 +2265,6 @@ func (x *ReplicateLogRequest) GetCopied() *CopiedOperations {
 	return nil
 }
 
-func (x *ReplicateLogRequest) GetRejectOldArchivers() bool {
-	if x != nil {
-		if x, ok := x.Message.(*ReplicateLogRequest_RejectOldArchivers); ok {
-			return x.RejectOldArchivers
-		}
-	}
-	return false
-}
-
 func (x *ReplicateLogRequest) GetCutoffs() []byte {
 	if x != nil {
 		if x, ok := x.Message.(*ReplicateLogRequest_Cutoffs); ok {
@@ -2237,6 +2272,24 @@ func (x *ReplicateLogRequest) GetCutoffs() []byte {
 		}
 	}
 	return nil
+}
+
+func (x *ReplicateLogRequest) GetFeatureLevel() uint32 {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_FeatureLevel); ok {
+			return x.FeatureLevel
+		}
+	}
+	return 0
+}
+
+func (x *ReplicateLogRequest) GetStateSnapshot() uint64 {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_StateSnapshot); ok {
+			return x.StateSnapshot
+		}
+	}
+	return 0
 }
 
 type isReplicateLogRequest_Message interface {
@@ -2249,10 +2302,6 @@ type ReplicateLogRequest_Hello struct {
 
 type ReplicateLogRequest_Start struct {
 	Start *Start `protobuf:"bytes,2,opt,name=start,proto3,oneof"`
-}
-
-type ReplicateLogRequest_Feed struct {
-	Feed *Feed `protobuf:"bytes,3,opt,name=feed,proto3,oneof"`
 }
 
 type ReplicateLogRequest_ReadIndex struct {
@@ -2307,21 +2356,25 @@ type ReplicateLogRequest_Copied struct {
 	Copied *CopiedOperations `protobuf:"bytes,24,opt,name=copied,proto3,oneof"`
 }
 
-type ReplicateLogRequest_RejectOldArchivers struct {
-	// A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation.
-	RejectOldArchivers bool `protobuf:"varint,30,opt,name=reject_old_archivers,json=rejectOldArchivers,proto3,oneof"`
-}
-
 type ReplicateLogRequest_Cutoffs struct {
 	// Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation.
 	Cutoffs []byte `protobuf:"bytes,31,opt,name=cutoffs,proto3,oneof"`
 }
 
+type ReplicateLogRequest_FeatureLevel struct {
+	// The cluster's feature level, which archivers have to support. No operation that the replicator knows to be committed has a higher
+	// level. It precedes the commit index of any operation that follows a raise, and does not hold for copied operations that follow it.
+	FeatureLevel uint32 `protobuf:"varint,32,opt,name=feature_level,json=featureLevel,proto3,oneof"`
+}
+
+type ReplicateLogRequest_StateSnapshot struct {
+	// The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0.
+	StateSnapshot uint64 `protobuf:"varint,33,opt,name=state_snapshot,json=stateSnapshot,proto3,oneof"`
+}
+
 func (*ReplicateLogRequest_Hello) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Start) isReplicateLogRequest_Message() {}
-
-func (*ReplicateLogRequest_Feed) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_ReadIndex) isReplicateLogRequest_Message() {}
 
@@ -2349,9 +2402,11 @@ func (*ReplicateLogRequest_SealHistory) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Copied) isReplicateLogRequest_Message() {}
 
-func (*ReplicateLogRequest_RejectOldArchivers) isReplicateLogRequest_Message() {}
-
 func (*ReplicateLogRequest_Cutoffs) isReplicateLogRequest_Message() {}
+
+func (*ReplicateLogRequest_FeatureLevel) isReplicateLogRequest_Message() {}
+
+func (*ReplicateLogRequest_StateSnapshot) isReplicateLogRequest_Message() {}
 
 // The first message of the stream.
 type NodeHello struct {
@@ -2361,9 +2416,6 @@ type NodeHello struct {
 	Node      uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
 	// Set if the cluster was recovered from another cluster and continues its operations.
 	Parent *Parent `protobuf:"bytes,4,opt,name=parent,proto3" json:"parent,omitempty"`
-	// 0: an old version, to which the replicator sends neither Results nor ExecutorStatus. 1: the node supports both. 2: the node also sends
-	// Leading to a replicator that executes on the leader only.
-	ProtocolVersion uint32 `protobuf:"varint,5,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	// With a parent: the last operation before the log of the node. If the clusters part inside a hole, the replicator ends that hole here.
 	LogStart      *Place `protobuf:"bytes,6,opt,name=log_start,json=logStart,proto3" json:"log_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2426,13 +2478,6 @@ func (x *NodeHello) GetParent() *Parent {
 		return x.Parent
 	}
 	return nil
-}
-
-func (x *NodeHello) GetProtocolVersion() uint32 {
-	if x != nil {
-		return x.ProtocolVersion
-	}
-	return 0
 }
 
 func (x *NodeHello) GetLogStart() *Place {
@@ -2521,8 +2566,10 @@ type Start struct {
 	// The answer to Position.awaits_snapshot: the replicator still executes nothing, because a snapshot for its executor may follow, on this
 	// stream or a later one.
 	SnapshotFollows bool `protobuf:"varint,7,opt,name=snapshot_follows,json=snapshotFollows,proto3" json:"snapshot_follows,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The replicator is new or was emptied, and copies the operations up to this index, which a snapshot covers; otherwise 0.
+	NewMemberAfter uint64 `protobuf:"varint,9,opt,name=new_member_after,json=newMemberAfter,proto3" json:"new_member_after,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Start) Reset() {
@@ -2628,6 +2675,13 @@ func (x *Start) GetSnapshotFollows() bool {
 	return false
 }
 
+func (x *Start) GetNewMemberAfter() uint64 {
+	if x != nil {
+		return x.NewMemberAfter
+	}
+	return 0
+}
+
 type isStart_Action interface {
 	isStart_Action()
 }
@@ -2654,7 +2708,7 @@ type Start_Restore struct {
 }
 
 type Start_BeginAfter struct {
-	// The replicator has no operation, and the history of its member begins after this position. Only sent after SealHistory.
+	// The history of the replicator's member begins after this position, so it drops what it has. Only sent after SealHistory.
 	BeginAfter *Place `protobuf:"bytes,8,opt,name=begin_after,json=beginAfter,proto3,oneof"`
 }
 
@@ -2668,71 +2722,7 @@ func (*Start_Restore) isStart_Action() {}
 
 func (*Start_BeginAfter) isStart_Action() {}
 
-type Feed struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
-	Operations []*ReplicatedOperation `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
-	// The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
-	// stream.
-	CommitIndex uint64 `protobuf:"varint,2,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	// The trace contexts of these operations.
-	Traces        []*OperationTrace `protobuf:"bytes,3,rep,name=traces,proto3" json:"traces,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Feed) Reset() {
-	*x = Feed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Feed) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Feed) ProtoMessage() {}
-
-func (x *Feed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Feed.ProtoReflect.Descriptor instead.
-func (*Feed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
-}
-
-func (x *Feed) GetOperations() []*ReplicatedOperation {
-	if x != nil {
-		return x.Operations
-	}
-	return nil
-}
-
-func (x *Feed) GetCommitIndex() uint64 {
-	if x != nil {
-		return x.CommitIndex
-	}
-	return 0
-}
-
-func (x *Feed) GetTraces() []*OperationTrace {
-	if x != nil {
-		return x.Traces
-	}
-	return nil
-}
-
-// Instead of Feed, if the response headers of the stream contain raftlog-packed-feed. It has the same meaning, and costs less CPU time.
+// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
 type PackedFeed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entries with the operations, as in packed_entries of AppendEntriesRequest, but without sessions and idempotency keys. Each has an
@@ -2740,16 +2730,20 @@ type PackedFeed struct {
 	Entries []byte `protobuf:"bytes,1,opt,name=entries,proto3" json:"entries,omitempty"`
 	// The first operation that is fed. The replicator already has earlier operations of the first entry.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	// As in Feed.
-	CommitIndex   uint64            `protobuf:"varint,3,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	Traces        []*OperationTrace `protobuf:"bytes,4,rep,name=traces,proto3" json:"traces,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
+	// stream.
+	CommitIndex uint64 `protobuf:"varint,3,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	// The trace contexts of these operations.
+	Traces []*OperationTrace `protobuf:"bytes,4,rep,name=traces,proto3" json:"traces,omitempty"`
+	// A restore has written the operations up to this index. Entries cannot mark tombstones, so there their content does.
+	RestoredThrough uint64 `protobuf:"varint,5,opt,name=restored_through,json=restoredThrough,proto3" json:"restored_through,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PackedFeed) Reset() {
 	*x = PackedFeed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2761,7 +2755,7 @@ func (x *PackedFeed) String() string {
 func (*PackedFeed) ProtoMessage() {}
 
 func (x *PackedFeed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2774,7 +2768,7 @@ func (x *PackedFeed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedFeed.ProtoReflect.Descriptor instead.
 func (*PackedFeed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PackedFeed) GetEntries() []byte {
@@ -2805,115 +2799,11 @@ func (x *PackedFeed) GetTraces() []*OperationTrace {
 	return nil
 }
 
-type ReplicatedOperation struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Index uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Term  uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	// Running hash over all operations up to and including this operation.
-	RunningHash uint64 `protobuf:"fixed64,3,opt,name=running_hash,json=runningHash,proto3" json:"running_hash,omitempty"`
-	Data        []byte `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
-	// As in LoggedOperation. An operation has the following fields exactly if this is not 0.
-	AttributesHash uint64 `protobuf:"fixed64,5,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
-	TimeMicros     uint64 `protobuf:"fixed64,6,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
-	Submitter      []byte `protobuf:"bytes,7,opt,name=submitter,proto3" json:"submitter,omitempty"`
-	// Subject and headers, in the encoding of the log on disk.
-	Envelope            []byte `protobuf:"bytes,8,opt,name=envelope,proto3" json:"envelope,omitempty"`
-	SubmissionContinues bool   `protobuf:"varint,9,opt,name=submission_continues,json=submissionContinues,proto3" json:"submission_continues,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
-}
-
-func (x *ReplicatedOperation) Reset() {
-	*x = ReplicatedOperation{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReplicatedOperation) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReplicatedOperation) ProtoMessage() {}
-
-func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+func (x *PackedFeed) GetRestoredThrough() uint64 {
 	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReplicatedOperation.ProtoReflect.Descriptor instead.
-func (*ReplicatedOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
-}
-
-func (x *ReplicatedOperation) GetIndex() uint64 {
-	if x != nil {
-		return x.Index
+		return x.RestoredThrough
 	}
 	return 0
-}
-
-func (x *ReplicatedOperation) GetTerm() uint64 {
-	if x != nil {
-		return x.Term
-	}
-	return 0
-}
-
-func (x *ReplicatedOperation) GetRunningHash() uint64 {
-	if x != nil {
-		return x.RunningHash
-	}
-	return 0
-}
-
-func (x *ReplicatedOperation) GetData() []byte {
-	if x != nil {
-		return x.Data
-	}
-	return nil
-}
-
-func (x *ReplicatedOperation) GetAttributesHash() uint64 {
-	if x != nil {
-		return x.AttributesHash
-	}
-	return 0
-}
-
-func (x *ReplicatedOperation) GetTimeMicros() uint64 {
-	if x != nil {
-		return x.TimeMicros
-	}
-	return 0
-}
-
-func (x *ReplicatedOperation) GetSubmitter() []byte {
-	if x != nil {
-		return x.Submitter
-	}
-	return nil
-}
-
-func (x *ReplicatedOperation) GetEnvelope() []byte {
-	if x != nil {
-		return x.Envelope
-	}
-	return nil
-}
-
-func (x *ReplicatedOperation) GetSubmissionContinues() bool {
-	if x != nil {
-		return x.SubmissionContinues
-	}
-	return false
 }
 
 // Requests a snapshot of the state machine, at an executed index that the replicator chooses. A later request replaces an earlier
@@ -2928,7 +2818,7 @@ type TakeSnapshot struct {
 
 func (x *TakeSnapshot) Reset() {
 	*x = TakeSnapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +2830,7 @@ func (x *TakeSnapshot) String() string {
 func (*TakeSnapshot) ProtoMessage() {}
 
 func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2953,7 +2843,7 @@ func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshot.ProtoReflect.Descriptor instead.
 func (*TakeSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TakeSnapshot) GetId() uint64 {
@@ -2976,7 +2866,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2988,7 +2878,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3001,7 +2891,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Snapshot) GetPlace() *Place {
@@ -3035,7 +2925,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3047,7 +2937,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3060,7 +2950,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SnapshotChunk) GetId() uint64 {
@@ -3101,7 +2991,7 @@ type SnapshotKept struct {
 
 func (x *SnapshotKept) Reset() {
 	*x = SnapshotKept{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3003,7 @@ func (x *SnapshotKept) String() string {
 func (*SnapshotKept) ProtoMessage() {}
 
 func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3016,7 @@ func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotKept.ProtoReflect.Descriptor instead.
 func (*SnapshotKept) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SnapshotKept) GetIndex() uint64 {
@@ -3149,7 +3039,7 @@ type ReadIndexAnswer struct {
 
 func (x *ReadIndexAnswer) Reset() {
 	*x = ReadIndexAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3051,7 @@ func (x *ReadIndexAnswer) String() string {
 func (*ReadIndexAnswer) ProtoMessage() {}
 
 func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3064,7 @@ func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexAnswer.ProtoReflect.Descriptor instead.
 func (*ReadIndexAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadIndexAnswer) GetId() uint64 {
@@ -3211,7 +3101,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3223,7 +3113,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3236,7 +3126,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Query) GetId() uint64 {
@@ -3264,7 +3154,7 @@ type ResultsWanted struct {
 
 func (x *ResultsWanted) Reset() {
 	*x = ResultsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3166,7 @@ func (x *ResultsWanted) String() string {
 func (*ResultsWanted) ProtoMessage() {}
 
 func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3179,7 @@ func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultsWanted.ProtoReflect.Descriptor instead.
 func (*ResultsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ResultsWanted) GetIndexes() []uint64 {
@@ -3320,7 +3210,7 @@ type Leading struct {
 
 func (x *Leading) Reset() {
 	*x = Leading{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3222,7 @@ func (x *Leading) String() string {
 func (*Leading) ProtoMessage() {}
 
 func (x *Leading) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3235,7 @@ func (x *Leading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leading.ProtoReflect.Descriptor instead.
 func (*Leading) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Leading) GetLeads() bool {
@@ -3370,7 +3260,7 @@ func (x *Leading) GetExecuteAfter() uint64 {
 }
 
 // The committed set of operations that are parked, dropped or skipped. It belongs to the Leading that follows, and to later ones until the
-// next CommittedParking. Sent only to replicators that support feature level 3.
+// next CommittedParking.
 type CommittedParking struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the encoding of snapshots. Absent below feature level 3, where the set is not replicated.
@@ -3385,7 +3275,7 @@ type CommittedParking struct {
 
 func (x *CommittedParking) Reset() {
 	*x = CommittedParking{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3287,7 @@ func (x *CommittedParking) String() string {
 func (*CommittedParking) ProtoMessage() {}
 
 func (x *CommittedParking) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3300,7 @@ func (x *CommittedParking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedParking.ProtoReflect.Descriptor instead.
 func (*CommittedParking) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CommittedParking) GetSet() []byte {
@@ -3449,7 +3339,7 @@ type ParkingReport struct {
 
 func (x *ParkingReport) Reset() {
 	*x = ParkingReport{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3461,7 +3351,7 @@ func (x *ParkingReport) String() string {
 func (*ParkingReport) ProtoMessage() {}
 
 func (x *ParkingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3474,7 +3364,7 @@ func (x *ParkingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParkingReport.ProtoReflect.Descriptor instead.
 func (*ParkingReport) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ParkingReport) GetSet() []byte {
@@ -3498,7 +3388,7 @@ func (x *ParkingReport) GetVersion() uint64 {
 	return 0
 }
 
-// Lets the leader's replicator serve consumers, from feature level 4 on. An epoch lasts from begin until end, or the end of the stream.
+// Lets the leader's replicator serve consumers. An epoch lasts from begin until end, or the end of the stream.
 type ConsumersControl struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Event:
@@ -3511,8 +3401,8 @@ type ConsumersControl struct {
 	//	*ConsumersControl_End
 	//	*ConsumersControl_LogTimeMicros
 	//	*ConsumersControl_ReviewExpiry
-	//	*ConsumersControl_OpenGateLogTimeMicros
 	//	*ConsumersControl_SchedulesSettled
+	//	*ConsumersControl_ClockCorrections
 	Event         isConsumersControl_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3520,7 +3410,7 @@ type ConsumersControl struct {
 
 func (x *ConsumersControl) Reset() {
 	*x = ConsumersControl{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3422,7 @@ func (x *ConsumersControl) String() string {
 func (*ConsumersControl) ProtoMessage() {}
 
 func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3435,7 @@ func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersControl.ProtoReflect.Descriptor instead.
 func (*ConsumersControl) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ConsumersControl) GetEvent() isConsumersControl_Event {
@@ -3627,19 +3517,19 @@ func (x *ConsumersControl) GetReviewExpiry() *ExpiryReviewRequest {
 	return nil
 }
 
-func (x *ConsumersControl) GetOpenGateLogTimeMicros() uint64 {
-	if x != nil {
-		if x, ok := x.Event.(*ConsumersControl_OpenGateLogTimeMicros); ok {
-			return x.OpenGateLogTimeMicros
-		}
-	}
-	return 0
-}
-
 func (x *ConsumersControl) GetSchedulesSettled() *ScheduleBatchResponse {
 	if x != nil {
 		if x, ok := x.Event.(*ConsumersControl_SchedulesSettled); ok {
 			return x.SchedulesSettled
+		}
+	}
+	return nil
+}
+
+func (x *ConsumersControl) GetClockCorrections() []byte {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumersControl_ClockCorrections); ok {
+			return x.ClockCorrections
 		}
 	}
 	return nil
@@ -3679,24 +3569,23 @@ type ConsumersControl_End struct {
 }
 
 type ConsumersControl_LogTimeMicros struct {
-	// The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
-	// comes before begin, or when the level is raised, and then every few seconds.
+	// The time of the log, as Unix time in microseconds. It comes before begin, and then every few seconds.
 	LogTimeMicros uint64 `protobuf:"varint,7,opt,name=log_time_micros,json=logTimeMicros,proto3,oneof"`
 }
 
 type ConsumersControl_ReviewExpiry struct {
-	// Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet.
+	// The first request comes before begin, unless the log cannot have a cutoff yet.
 	ReviewExpiry *ExpiryReviewRequest `protobuf:"bytes,9,opt,name=review_expiry,json=reviewExpiry,proto3,oneof"`
-}
-
-type ConsumersControl_OpenGateLogTimeMicros struct {
-	// Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes.
-	OpenGateLogTimeMicros uint64 `protobuf:"varint,8,opt,name=open_gate_log_time_micros,json=openGateLogTimeMicros,proto3,oneof"`
 }
 
 type ConsumersControl_SchedulesSettled struct {
 	// The response to a ScheduleBatch of the current epoch.
 	SchedulesSettled *ScheduleBatchResponse `protobuf:"bytes,10,opt,name=schedules_settled,json=schedulesSettled,proto3,oneof"`
+}
+
+type ConsumersControl_ClockCorrections struct {
+	// How waits have to be corrected for wrong clocks. It comes before a log_time_micros if it has changed. Empty means not at all.
+	ClockCorrections []byte `protobuf:"bytes,11,opt,name=clock_corrections,json=clockCorrections,proto3,oneof"`
 }
 
 func (*ConsumersControl_Load) isConsumersControl_Event() {}
@@ -3715,9 +3604,9 @@ func (*ConsumersControl_LogTimeMicros) isConsumersControl_Event() {}
 
 func (*ConsumersControl_ReviewExpiry) isConsumersControl_Event() {}
 
-func (*ConsumersControl_OpenGateLogTimeMicros) isConsumersControl_Event() {}
-
 func (*ConsumersControl_SchedulesSettled) isConsumersControl_Event() {}
+
+func (*ConsumersControl_ClockCorrections) isConsumersControl_Event() {}
 
 // What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
 type ConsumersCheckpoint struct {
@@ -3726,7 +3615,7 @@ type ConsumersCheckpoint struct {
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// At most 1 MiB, in the encoding of the log.
 	Changes []byte `protobuf:"bytes,2,opt,name=changes,proto3" json:"changes,omitempty"`
-	// The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked.
+	// The end of the answer to handover, which may have no changes. A replicator that stops sends it unasked.
 	Last bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	// Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it.
 	Expiry        []byte `protobuf:"bytes,10,opt,name=expiry,proto3" json:"expiry,omitempty"`
@@ -3736,7 +3625,7 @@ type ConsumersCheckpoint struct {
 
 func (x *ConsumersCheckpoint) Reset() {
 	*x = ConsumersCheckpoint{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3637,7 @@ func (x *ConsumersCheckpoint) String() string {
 func (*ConsumersCheckpoint) ProtoMessage() {}
 
 func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3650,7 @@ func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersCheckpoint.ProtoReflect.Descriptor instead.
 func (*ConsumersCheckpoint) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ConsumersCheckpoint) GetEpoch() uint64 {
@@ -3810,13 +3699,15 @@ type ExpiryReviewRequest struct {
 	LaterRecord []byte `protobuf:"bytes,7,opt,name=later_record,json=laterRecord,proto3" json:"later_record,omitempty"`
 	// The cutoffs that members have reported, encoded like HistoryPart.cutoffs.
 	MemberCutoffs []byte `protobuf:"bytes,8,opt,name=member_cutoffs,json=memberCutoffs,proto3" json:"member_cutoffs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// As in ConsumersControl.
+	ClockCorrections []byte `protobuf:"bytes,9,opt,name=clock_corrections,json=clockCorrections,proto3" json:"clock_corrections,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ExpiryReviewRequest) Reset() {
 	*x = ExpiryReviewRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3828,7 +3719,7 @@ func (x *ExpiryReviewRequest) String() string {
 func (*ExpiryReviewRequest) ProtoMessage() {}
 
 func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3841,7 +3732,7 @@ func (x *ExpiryReviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewRequest.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExpiryReviewRequest) GetRules() []string {
@@ -3900,6 +3791,13 @@ func (x *ExpiryReviewRequest) GetMemberCutoffs() []byte {
 	return nil
 }
 
+func (x *ExpiryReviewRequest) GetClockCorrections() []byte {
+	if x != nil {
+		return x.ClockCorrections
+	}
+	return nil
+}
+
 type ExpiryReviewResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node ignores the responses of earlier epochs.
@@ -3911,7 +3809,7 @@ type ExpiryReviewResponse struct {
 
 func (x *ExpiryReviewResponse) Reset() {
 	*x = ExpiryReviewResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +3821,7 @@ func (x *ExpiryReviewResponse) String() string {
 func (*ExpiryReviewResponse) ProtoMessage() {}
 
 func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +3834,7 @@ func (x *ExpiryReviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryReviewResponse.ProtoReflect.Descriptor instead.
 func (*ExpiryReviewResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExpiryReviewResponse) GetEpoch() uint64 {
@@ -3974,7 +3872,7 @@ type ScheduleBatch struct {
 
 func (x *ScheduleBatch) Reset() {
 	*x = ScheduleBatch{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3986,7 +3884,7 @@ func (x *ScheduleBatch) String() string {
 func (*ScheduleBatch) ProtoMessage() {}
 
 func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3999,7 +3897,7 @@ func (x *ScheduleBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatch.ProtoReflect.Descriptor instead.
 func (*ScheduleBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ScheduleBatch) GetEpoch() uint64 {
@@ -4058,7 +3956,7 @@ type ScheduleBatchFiring struct {
 
 func (x *ScheduleBatchFiring) Reset() {
 	*x = ScheduleBatchFiring{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4070,7 +3968,7 @@ func (x *ScheduleBatchFiring) String() string {
 func (*ScheduleBatchFiring) ProtoMessage() {}
 
 func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4083,7 +3981,7 @@ func (x *ScheduleBatchFiring) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchFiring.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchFiring) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ScheduleBatchFiring) GetDueTimeMicros() uint64 {
@@ -4126,7 +4024,7 @@ type ScheduleBatchCursor struct {
 
 func (x *ScheduleBatchCursor) Reset() {
 	*x = ScheduleBatchCursor{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4138,7 +4036,7 @@ func (x *ScheduleBatchCursor) String() string {
 func (*ScheduleBatchCursor) ProtoMessage() {}
 
 func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4151,7 +4049,7 @@ func (x *ScheduleBatchCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchCursor.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchCursor) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScheduleBatchCursor) GetCluster() uint64 {
@@ -4182,14 +4080,16 @@ type ScheduleBatchResponse struct {
 	// The time of the log, as Unix time in microseconds.
 	TimeMicros uint64 `protobuf:"varint,2,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
 	// The last operation in the node's log at that time, which may be uncommitted.
-	LastIndex     uint64 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastIndex uint64 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// As in ConsumersControl.
+	ClockCorrections []byte `protobuf:"bytes,4,opt,name=clock_corrections,json=clockCorrections,proto3" json:"clock_corrections,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ScheduleBatchResponse) Reset() {
 	*x = ScheduleBatchResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4201,7 +4101,7 @@ func (x *ScheduleBatchResponse) String() string {
 func (*ScheduleBatchResponse) ProtoMessage() {}
 
 func (x *ScheduleBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4214,7 +4114,7 @@ func (x *ScheduleBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleBatchResponse.ProtoReflect.Descriptor instead.
 func (*ScheduleBatchResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ScheduleBatchResponse) GetSettled() uint64 {
@@ -4238,6 +4138,13 @@ func (x *ScheduleBatchResponse) GetLastIndex() uint64 {
 	return 0
 }
 
+func (x *ScheduleBatchResponse) GetClockCorrections() []byte {
+	if x != nil {
+		return x.ClockCorrections
+	}
+	return nil
+}
+
 // The leader asks for the outputs that its log does not have. The replicator answers once, as soon as its state machine has emitted one of
 // them. A later request replaces an earlier request. Sent only after a Progress with last_output.
 type OutputsWanted struct {
@@ -4250,7 +4157,7 @@ type OutputsWanted struct {
 
 func (x *OutputsWanted) Reset() {
 	*x = OutputsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4262,7 +4169,7 @@ func (x *OutputsWanted) String() string {
 func (*OutputsWanted) ProtoMessage() {}
 
 func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4275,7 +4182,7 @@ func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputsWanted.ProtoReflect.Descriptor instead.
 func (*OutputsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *OutputsWanted) GetAfter() uint64 {
@@ -4300,7 +4207,7 @@ type EmittedOutputs struct {
 
 func (x *EmittedOutputs) Reset() {
 	*x = EmittedOutputs{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4312,7 +4219,7 @@ func (x *EmittedOutputs) String() string {
 func (*EmittedOutputs) ProtoMessage() {}
 
 func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4325,7 +4232,7 @@ func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmittedOutputs.ProtoReflect.Descriptor instead.
 func (*EmittedOutputs) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *EmittedOutputs) GetAfter() uint64 {
@@ -4367,6 +4274,7 @@ type ReplicateLogResponse struct {
 	//	*ReplicateLogResponse_Expiry
 	//	*ReplicateLogResponse_ArchiverCall
 	//	*ReplicateLogResponse_Schedules
+	//	*ReplicateLogResponse_Volume
 	Message       isReplicateLogResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4374,7 +4282,7 @@ type ReplicateLogResponse struct {
 
 func (x *ReplicateLogResponse) Reset() {
 	*x = ReplicateLogResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4294,7 @@ func (x *ReplicateLogResponse) String() string {
 func (*ReplicateLogResponse) ProtoMessage() {}
 
 func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4307,7 @@ func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateLogResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReplicateLogResponse) GetMessage() isReplicateLogResponse_Message {
@@ -4535,6 +4443,15 @@ func (x *ReplicateLogResponse) GetSchedules() *ScheduleBatch {
 	return nil
 }
 
+func (x *ReplicateLogResponse) GetVolume() *VolumeUsage {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogResponse_Volume); ok {
+			return x.Volume
+		}
+	}
+	return nil
+}
+
 type isReplicateLogResponse_Message interface {
 	isReplicateLogResponse_Message()
 }
@@ -4588,13 +4505,17 @@ type ReplicateLogResponse_Expiry struct {
 }
 
 type ReplicateLogResponse_ArchiverCall struct {
-	// Only if the request headers of the stream contain raftlog-archiver-calls.
 	ArchiverCall *ArchiverCall `protobuf:"bytes,24,opt,name=archiver_call,json=archiverCall,proto3,oneof"`
 }
 
 type ReplicateLogResponse_Schedules struct {
 	// Only during an epoch of consumers, and once the log has a schedule.
 	Schedules *ScheduleBatch `protobuf:"bytes,25,opt,name=schedules,proto3,oneof"`
+}
+
+type ReplicateLogResponse_Volume struct {
+	// Sent when it has changed, at most twice a second.
+	Volume *VolumeUsage `protobuf:"bytes,30,opt,name=volume,proto3,oneof"`
 }
 
 func (*ReplicateLogResponse_Position) isReplicateLogResponse_Message() {}
@@ -4625,33 +4546,37 @@ func (*ReplicateLogResponse_ArchiverCall) isReplicateLogResponse_Message() {}
 
 func (*ReplicateLogResponse_Schedules) isReplicateLogResponse_Message() {}
 
-// The latest call of an archiver that a process knows of.
-type ArchiverCall struct {
+func (*ReplicateLogResponse_Volume) isReplicateLogResponse_Message() {}
+
+// The volume with a replicator's directory.
+type VolumeUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The archiver does not support feature level 6.
-	Old bool `protobuf:"varint,1,opt,name=old,proto3" json:"old,omitempty"`
-	// Tells people which archiver it is. At most 256 bytes.
-	Name            string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	AgeMilliseconds uint64 `protobuf:"varint,3,opt,name=age_milliseconds,json=ageMilliseconds,proto3" json:"age_milliseconds,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Its size, and the bytes on it that processes can still use.
+	Bytes     uint64 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	FreeBytes uint64 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// The size of the chunks and of the index of subjects.
+	HistoryBytes uint64 `protobuf:"varint,3,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
+	// The size of the log after the chunks.
+	LogBytes      uint64 `protobuf:"varint,4,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ArchiverCall) Reset() {
-	*x = ArchiverCall{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+func (x *VolumeUsage) Reset() {
+	*x = VolumeUsage{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ArchiverCall) String() string {
+func (x *VolumeUsage) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ArchiverCall) ProtoMessage() {}
+func (*VolumeUsage) ProtoMessage() {}
 
-func (x *ArchiverCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
+func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4662,28 +4587,35 @@ func (x *ArchiverCall) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ArchiverCall.ProtoReflect.Descriptor instead.
-func (*ArchiverCall) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
+// Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
+func (*VolumeUsage) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
-func (x *ArchiverCall) GetOld() bool {
+func (x *VolumeUsage) GetBytes() uint64 {
 	if x != nil {
-		return x.Old
+		return x.Bytes
 	}
-	return false
+	return 0
 }
 
-func (x *ArchiverCall) GetName() string {
+func (x *VolumeUsage) GetFreeBytes() uint64 {
 	if x != nil {
-		return x.Name
+		return x.FreeBytes
 	}
-	return ""
+	return 0
 }
 
-func (x *ArchiverCall) GetAgeMilliseconds() uint64 {
+func (x *VolumeUsage) GetHistoryBytes() uint64 {
 	if x != nil {
-		return x.AgeMilliseconds
+		return x.HistoryBytes
+	}
+	return 0
+}
+
+func (x *VolumeUsage) GetLogBytes() uint64 {
+	if x != nil {
+		return x.LogBytes
 	}
 	return 0
 }
@@ -4698,7 +4630,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4710,7 +4642,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +4655,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Results) GetResults() []*OperationResult {
@@ -4743,8 +4675,7 @@ type OperationResult struct {
 	Result []byte `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
 	// Whether the operation was given up instead of executed; absent if that is unknown.
 	Skipped *bool `protobuf:"varint,4,opt,name=skipped,proto3,oneof" json:"skipped,omitempty"`
-	// Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed, and
-	// from old versions.
+	// Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed.
 	NotExecuted   *ExecutionOutcome `protobuf:"varint,5,opt,name=not_executed,json=notExecuted,proto3,enum=raftlog.v1.ExecutionOutcome,oneof" json:"not_executed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4752,7 +4683,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4764,7 +4695,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4777,7 +4708,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OperationResult) GetIndex() uint64 {
@@ -4828,7 +4759,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4840,7 +4771,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4853,7 +4784,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Place) GetIndex() uint64 {
@@ -4901,25 +4832,24 @@ type Position struct {
 	OnLeader bool `protobuf:"varint,8,opt,name=on_leader,json=onLeader,proto3" json:"on_leader,omitempty"`
 	// The TCP port at which the replicator serves clients.
 	ClientPort uint32 `protobuf:"varint,9,opt,name=client_port,json=clientPort,proto3" json:"client_port,omitempty"`
-	// The highest feature level that the replicator supports; 0 stands for 1.
-	FeatureLevelMax uint32 `protobuf:"varint,10,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
-	// The replicator drops no operation (--retain-all).
-	RetainAll bool `protobuf:"varint,11,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	// The replicator must not skip operations by restoring a snapshot, as long as its node runs.
 	ExecutesAll bool `protobuf:"varint,12,opt,name=executes_all,json=executesAll,proto3" json:"executes_all,omitempty"`
 	// The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
 	AwaitsSnapshot bool `protobuf:"varint,13,opt,name=awaits_snapshot,json=awaitsSnapshot,proto3" json:"awaits_snapshot,omitempty"`
-	// It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either.
-	HasPromised bool `protobuf:"varint,14,opt,name=has_promised,json=hasPromised,proto3" json:"has_promised,omitempty"`
 	// As in ReplicatorStatus.
-	DirectoryFeatureLevel uint32 `protobuf:"varint,15,opt,name=directory_feature_level,json=directoryFeatureLevel,proto3" json:"directory_feature_level,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	DirectoryFeatureLevel uint32        `protobuf:"varint,15,opt,name=directory_feature_level,json=directoryFeatureLevel,proto3" json:"directory_feature_level,omitempty"`
+	Cap                   *RetentionCap `protobuf:"bytes,16,opt,name=cap,proto3" json:"cap,omitempty"`
+	// The log begins after this operation.
+	Base *Place `protobuf:"bytes,17,opt,name=base,proto3" json:"base,omitempty"`
+	// With awaits_snapshot: the log lacks this operation, which the executor needs, so only a snapshot that covers it helps; otherwise 0.
+	LackingIndex  uint64 `protobuf:"varint,18,opt,name=lacking_index,json=lackingIndex,proto3" json:"lacking_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4931,7 +4861,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4944,7 +4874,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Position) GetClusterId() uint64 {
@@ -5010,20 +4940,6 @@ func (x *Position) GetClientPort() uint32 {
 	return 0
 }
 
-func (x *Position) GetFeatureLevelMax() uint32 {
-	if x != nil {
-		return x.FeatureLevelMax
-	}
-	return 0
-}
-
-func (x *Position) GetRetainAll() bool {
-	if x != nil {
-		return x.RetainAll
-	}
-	return false
-}
-
 func (x *Position) GetExecutesAll() bool {
 	if x != nil {
 		return x.ExecutesAll
@@ -5038,16 +4954,30 @@ func (x *Position) GetAwaitsSnapshot() bool {
 	return false
 }
 
-func (x *Position) GetHasPromised() bool {
-	if x != nil {
-		return x.HasPromised
-	}
-	return false
-}
-
 func (x *Position) GetDirectoryFeatureLevel() uint32 {
 	if x != nil {
 		return x.DirectoryFeatureLevel
+	}
+	return 0
+}
+
+func (x *Position) GetCap() *RetentionCap {
+	if x != nil {
+		return x.Cap
+	}
+	return nil
+}
+
+func (x *Position) GetBase() *Place {
+	if x != nil {
+		return x.Base
+	}
+	return nil
+}
+
+func (x *Position) GetLackingIndex() uint64 {
+	if x != nil {
+		return x.LackingIndex
 	}
 	return 0
 }
@@ -5062,9 +4992,9 @@ type Progress struct {
 	// For a replicator that executes on the leader only: the term in which it executes now; otherwise 0. A leader marks progress only if this
 	// is its own term.
 	LeadingTerm uint64 `protobuf:"varint,5,opt,name=leading_term,json=leadingTerm,proto3" json:"leading_term,omitempty"`
-	// The first operation in the log, or the next if the log is empty. 0 from old versions.
+	// The first operation in the log, or the next if the log is empty.
 	FirstIndex uint64 `protobuf:"varint,6,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	// The replicator's disk is full. With retain_all, its node then counts as full.
+	// The replicator's disk is full. If it keeps its history, its node then counts as full.
 	DiskFull bool `protobuf:"varint,7,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
 	// The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown.
 	WakeAtMicros uint64 `protobuf:"varint,8,opt,name=wake_at_micros,json=wakeAtMicros,proto3" json:"wake_at_micros,omitempty"`
@@ -5075,14 +5005,16 @@ type Progress struct {
 	// The number of the state machine's newest output; 0 if it has none, or is not connected.
 	LastOutput uint64 `protobuf:"varint,11,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
 	// Present once the replicator's promise to keep all operations is on its disk.
-	History       *KeptHistory `protobuf:"bytes,12,opt,name=history,proto3" json:"history,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	History *KeptHistory `protobuf:"bytes,12,opt,name=history,proto3" json:"history,omitempty"`
+	// Expiry frees the operations up to this index only once a snapshot of the state machine covers them; otherwise 0.
+	WantedSnapshotIndex uint64 `protobuf:"varint,13,opt,name=wanted_snapshot_index,json=wantedSnapshotIndex,proto3" json:"wanted_snapshot_index,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5094,7 +5026,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5107,7 +5039,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Progress) GetLastIndex() uint64 {
@@ -5194,10 +5126,17 @@ func (x *Progress) GetHistory() *KeptHistory {
 	return nil
 }
 
-// Feature level 5 is committed, so a replicator with --retain-all stores its history in chunks. Sent once on each stream.
+func (x *Progress) GetWantedSnapshotIndex() uint64 {
+	if x != nil {
+		return x.WantedSnapshotIndex
+	}
+	return 0
+}
+
+// Feature level 5 is committed, so the replicator stores its history in chunks. Sent once on each stream.
 type SealHistory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node has --retain-all.
+	// The node has --retain-all, so the replicator drops nothing even if it has a cap.
 	RetainAll     bool `protobuf:"varint,1,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5205,7 +5144,7 @@ type SealHistory struct {
 
 func (x *SealHistory) Reset() {
 	*x = SealHistory{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5217,7 +5156,7 @@ func (x *SealHistory) String() string {
 func (*SealHistory) ProtoMessage() {}
 
 func (x *SealHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5230,7 +5169,7 @@ func (x *SealHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealHistory.ProtoReflect.Descriptor instead.
 func (*SealHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SealHistory) GetRetainAll() bool {
@@ -5249,7 +5188,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5261,7 +5200,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5274,7 +5213,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -5302,7 +5241,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[55]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5314,7 +5253,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[55]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5327,7 +5266,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -5376,7 +5315,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[56]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5388,7 +5327,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[56]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5401,7 +5340,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -5436,7 +5375,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aresults\x18\x04 \x03(\v2\x18.raftlog.v1.ResultHashesR\aresults\"Y\n" +
 	"\x0eHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x127\n" +
-	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xe3\x04\n" +
+	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xeb\x05\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -5451,7 +5390,10 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aerasure\x18\n" +
 	" \x01(\v2\x1d.raftlog.v1.GetErasureRequestH\x01R\aerasure\x12.\n" +
 	"\x12cutoffs_in_cluster\x18\v \x01(\x06H\x01R\x10cutoffsInCluster\x122\n" +
-	"\x14fired_before_erasure\x18\f \x01(\bH\x01R\x12firedBeforeErasure\x12M\n" +
+	"\x14fired_before_erasure\x18\f \x01(\x04H\x01R\x12firedBeforeErasure\x12I\n" +
+	"\x12withdrawn_settings\x18\x15 \x01(\v2\x18.raftlog.v1.EraseRequestH\x01R\x11withdrawnSettings\x12;\n" +
+	"\vold_imports\x18\x16 \x01(\v2\x18.raftlog.v1.EraseRequestH\x01R\n" +
+	"oldImports\x12M\n" +
 	"\x11schedule_outcomes\x18\x0f \x01(\v2\x1e.raftlog.v1.ScheduleOperationsH\x01R\x10scheduleOutcomesB\v\n" +
 	"\tselectionB\b\n" +
 	"\x06wanted\"l\n" +
@@ -5473,10 +5415,11 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aindexes\x18\b \x03(\x04R\aindexes\x12Q\n" +
 	"\x11schedule_outcomes\x18\x0f \x03(\v2$.raftlog.v1.ScheduleOperationOutcomeR\x10scheduleOutcomes\".\n" +
 	"\x12ScheduleOperations\x12\x18\n" +
-	"\aindexes\x18\x01 \x03(\x04R\aindexes\"`\n" +
+	"\aindexes\x18\x01 \x03(\x04R\aindexes\"\x8a\x01\n" +
 	"\x18ScheduleOperationOutcome\x12&\n" +
 	"\x0fdue_time_micros\x18\x01 \x01(\x04R\rdueTimeMicros\x12\x1c\n" +
-	"\tcancelled\x18\x02 \x01(\bR\tcancelled\"\xd8\x02\n" +
+	"\tcancelled\x18\x02 \x01(\bR\tcancelled\x12(\n" +
+	"\x10may_have_changed\x18\x03 \x01(\bR\x0emayHaveChanged\"\x8c\x03\n" +
 	"\x10CopiedOperations\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
@@ -5487,7 +5430,9 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\vmore_follow\x18\x05 \x01(\bR\n" +
 	"moreFollow\x12\x18\n" +
 	"\aaudited\x18\x06 \x01(\bR\aaudited\x12C\n" +
-	"\acutoffs\x18\a \x03(\v2).raftlog.v1.CopiedOperations.CutoffsEntryR\acutoffs\x1a:\n" +
+	"\acutoffs\x18\a \x03(\v2).raftlog.v1.CopiedOperations.CutoffsEntryR\acutoffs\x122\n" +
+	"\vsource_base\x18\b \x01(\v2\x11.raftlog.v1.PlaceR\n" +
+	"sourceBase\x1a:\n" +
 	"\fCutoffsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"m\n" +
@@ -5497,7 +5442,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x15DeliverHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x121\n" +
 	"\x06answer\x18\x02 \x01(\v2\x19.raftlog.v1.HistoryAnswerR\x06answer\"\x18\n" +
-	"\x16DeliverHistoryResponse\"\xd2\a\n" +
+	"\x16DeliverHistoryResponse\"\xb4\a\n" +
 	"\fConsumerCall\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x122\n" +
 	"\x06caller\x18\x02 \x01(\v2\x1a.raftlog.v1.ConsumerCallerR\x06caller\x12!\n" +
@@ -5515,10 +5460,9 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05reset\x18\r \x01(\v2 .raftlog.v1.ResetConsumerRequestH\x00R\x05reset\x128\n" +
 	"\x05pause\x18\x0e \x01(\v2 .raftlog.v1.PauseConsumerRequestH\x00R\x05pause\x12;\n" +
 	"\x06resume\x18\x0f \x01(\v2!.raftlog.v1.ResumeConsumerRequestH\x00R\x06resume\x12<\n" +
-	"\tredeliver\x18\x10 \x01(\v2\x1c.raftlog.v1.RedeliverRequestH\x00R\tredeliver\x125\n" +
-	"\x14affordable_pool_size\x18\x1e \x01(\rH\x01R\x12affordablePoolSize\x88\x01\x01B\t\n" +
-	"\arequestB\x17\n" +
-	"\x15_affordable_pool_size\"\x87\x02\n" +
+	"\tredeliver\x18\x10 \x01(\v2\x1c.raftlog.v1.RedeliverRequestH\x00R\tredeliver\x120\n" +
+	"\x14affordable_pool_size\x18\x1e \x01(\rR\x12affordablePoolSizeB\t\n" +
+	"\arequest\"\x87\x02\n" +
 	"\x0eConsumerCaller\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05admin\x18\x02 \x01(\bR\x05admin\x12\x1b\n" +
@@ -5569,8 +5513,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x0fexpired_through\x18\x04 \x03(\x04R\x0eexpiredThrough\"\xf6\a\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
-	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12&\n" +
-	"\x04feed\x18\x03 \x01(\v2\x10.raftlog.v1.FeedH\x00R\x04feed\x12<\n" +
+	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12<\n" +
 	"\n" +
 	"read_index\x18\x04 \x01(\v2\x1b.raftlog.v1.ReadIndexAnswerH\x00R\treadIndex\x12?\n" +
 	"\rtake_snapshot\x18\x05 \x01(\v2\x18.raftlog.v1.TakeSnapshotH\x00R\ftakeSnapshot\x125\n" +
@@ -5586,23 +5529,23 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\tconsumers\x18\x14 \x01(\v2\x1c.raftlog.v1.ConsumersControlH\x00R\tconsumers\x12B\n" +
 	"\x0eoutputs_wanted\x18\x16 \x01(\v2\x19.raftlog.v1.OutputsWantedH\x00R\routputsWanted\x12<\n" +
 	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistory\x126\n" +
-	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copied\x122\n" +
-	"\x14reject_old_archivers\x18\x1e \x01(\bH\x00R\x12rejectOldArchivers\x12\x1a\n" +
-	"\acutoffs\x18\x1f \x01(\fH\x00R\acutoffsB\t\n" +
-	"\amessage\"\xe2\x01\n" +
+	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copied\x12\x1a\n" +
+	"\acutoffs\x18\x1f \x01(\fH\x00R\acutoffs\x12%\n" +
+	"\rfeature_level\x18  \x01(\rH\x00R\ffeatureLevel\x12'\n" +
+	"\x0estate_snapshot\x18! \x01(\x04H\x00R\rstateSnapshotB\t\n" +
+	"\amessageJ\x04\b\x03\x10\x04J\x04\b\x1e\x10\x1f\"\xbd\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x06R\bmemberId\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12*\n" +
-	"\x06parent\x18\x04 \x01(\v2\x12.raftlog.v1.ParentR\x06parent\x12)\n" +
-	"\x10protocol_version\x18\x05 \x01(\rR\x0fprotocolVersion\x12.\n" +
-	"\tlog_start\x18\x06 \x01(\v2\x11.raftlog.v1.PlaceR\blogStart\"`\n" +
+	"\x06parent\x18\x04 \x01(\v2\x12.raftlog.v1.ParentR\x06parent\x12.\n" +
+	"\tlog_start\x18\x06 \x01(\v2\x11.raftlog.v1.PlaceR\blogStartJ\x04\b\x05\x10\x06\"`\n" +
 	"\x06Parent\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12!\n" +
-	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\"\xcd\x02\n" +
+	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\"\xf7\x02\n" +
 	"\x05Start\x12!\n" +
 	"\vresume_from\x18\x01 \x01(\x04H\x00R\n" +
 	"resumeFrom\x12\x17\n" +
@@ -5614,32 +5557,17 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"beginAfter\x12!\n" +
 	"\fcommit_index\x18\x04 \x01(\x04R\vcommitIndex\x12'\n" +
 	"\x0fattributes_from\x18\x06 \x01(\x04R\x0eattributesFrom\x12)\n" +
-	"\x10snapshot_follows\x18\a \x01(\bR\x0fsnapshotFollowsB\b\n" +
-	"\x06action\"\x9e\x01\n" +
-	"\x04Feed\x12?\n" +
-	"\n" +
-	"operations\x18\x01 \x03(\v2\x1f.raftlog.v1.ReplicatedOperationR\n" +
-	"operations\x12!\n" +
-	"\fcommit_index\x18\x02 \x01(\x04R\vcommitIndex\x122\n" +
-	"\x06traces\x18\x03 \x03(\v2\x1a.raftlog.v1.OperationTraceR\x06traces\"\x9e\x01\n" +
+	"\x10snapshot_follows\x18\a \x01(\bR\x0fsnapshotFollows\x12(\n" +
+	"\x10new_member_after\x18\t \x01(\x04R\x0enewMemberAfterB\b\n" +
+	"\x06action\"\xc9\x01\n" +
 	"\n" +
 	"PackedFeed\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\fR\aentries\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12!\n" +
 	"\fcommit_index\x18\x03 \x01(\x04R\vcommitIndex\x122\n" +
-	"\x06traces\x18\x04 \x03(\v2\x1a.raftlog.v1.OperationTraceR\x06traces\"\xad\x02\n" +
-	"\x13ReplicatedOperation\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\x12!\n" +
-	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\x12'\n" +
-	"\x0fattributes_hash\x18\x05 \x01(\x06R\x0eattributesHash\x12\x1f\n" +
-	"\vtime_micros\x18\x06 \x01(\x06R\n" +
-	"timeMicros\x12\x1c\n" +
-	"\tsubmitter\x18\a \x01(\fR\tsubmitter\x12\x1a\n" +
-	"\benvelope\x18\b \x01(\fR\benvelope\x121\n" +
-	"\x14submission_continues\x18\t \x01(\bR\x13submissionContinues\"\x1e\n" +
+	"\x06traces\x18\x04 \x03(\v2\x1a.raftlog.v1.OperationTraceR\x06traces\x12)\n" +
+	"\x10restored_through\x18\x05 \x01(\x04R\x0frestoredThrough\"\x1e\n" +
 	"\fTakeSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"G\n" +
 	"\bSnapshot\x12'\n" +
@@ -5673,7 +5601,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\rParkingReport\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\fR\x03set\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xb1\x03\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xaa\x03\n" +
 	"\x10ConsumersControl\x12\x14\n" +
 	"\x04load\x18\x01 \x01(\fH\x00R\x04load\x12\x16\n" +
 	"\x05begin\x18\x02 \x01(\x04H\x00R\x05begin\x12\x1e\n" +
@@ -5682,17 +5610,17 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\bhandover\x18\x05 \x01(\bH\x00R\bhandover\x12\x12\n" +
 	"\x03end\x18\x06 \x01(\bH\x00R\x03end\x12(\n" +
 	"\x0flog_time_micros\x18\a \x01(\x04H\x00R\rlogTimeMicros\x12F\n" +
-	"\rreview_expiry\x18\t \x01(\v2\x1f.raftlog.v1.ExpiryReviewRequestH\x00R\freviewExpiry\x12:\n" +
-	"\x19open_gate_log_time_micros\x18\b \x01(\x04H\x00R\x15openGateLogTimeMicros\x12P\n" +
+	"\rreview_expiry\x18\t \x01(\v2\x1f.raftlog.v1.ExpiryReviewRequestH\x00R\freviewExpiry\x12P\n" +
 	"\x11schedules_settled\x18\n" +
-	" \x01(\v2!.raftlog.v1.ScheduleBatchResponseH\x00R\x10schedulesSettledB\a\n" +
-	"\x05event\"q\n" +
+	" \x01(\v2!.raftlog.v1.ScheduleBatchResponseH\x00R\x10schedulesSettled\x12-\n" +
+	"\x11clock_corrections\x18\v \x01(\fH\x00R\x10clockCorrectionsB\a\n" +
+	"\x05eventJ\x04\b\b\x10\t\"q\n" +
 	"\x13ConsumersCheckpoint\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\fR\achanges\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\bR\x04last\x12\x16\n" +
 	"\x06expiry\x18\n" +
-	" \x01(\fR\x06expiry\"\x97\x02\n" +
+	" \x01(\fR\x06expiry\"\xc4\x02\n" +
 	"\x13ExpiryReviewRequest\x12\x14\n" +
 	"\x05rules\x18\x01 \x03(\tR\x05rules\x12!\n" +
 	"\fgrace_micros\x18\x02 \x01(\x04R\vgraceMicros\x12\x1f\n" +
@@ -5703,7 +5631,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\fcommit_index\x18\x05 \x01(\x04R\vcommitIndex\x12\x18\n" +
 	"\ablocked\x18\x06 \x01(\bR\ablocked\x12!\n" +
 	"\flater_record\x18\a \x01(\fR\vlaterRecord\x12%\n" +
-	"\x0emember_cutoffs\x18\b \x01(\fR\rmemberCutoffs\"b\n" +
+	"\x0emember_cutoffs\x18\b \x01(\fR\rmemberCutoffs\x12+\n" +
+	"\x11clock_corrections\x18\t \x01(\fR\x10clockCorrections\"b\n" +
 	"\x14ExpiryReviewResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x124\n" +
 	"\bprefixes\x18\x02 \x03(\v2\x18.raftlog.v1.PrefixExpiryR\bprefixes\"\xc7\x02\n" +
@@ -5726,13 +5655,14 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\x06R\acluster\x12\x1f\n" +
 	"\vtime_micros\x18\x02 \x01(\x04R\n" +
 	"timeMicros\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"q\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\x9e\x01\n" +
 	"\x15ScheduleBatchResponse\x12\x18\n" +
 	"\asettled\x18\x01 \x01(\x04R\asettled\x12\x1f\n" +
 	"\vtime_micros\x18\x02 \x01(\x04R\n" +
 	"timeMicros\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x03 \x01(\x04R\tlastIndex\"%\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12+\n" +
+	"\x11clock_corrections\x18\x04 \x01(\fR\x10clockCorrections\"%\n" +
 	"\rOutputsWanted\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"^\n" +
 	"\x0eEmittedOutputs\x12\x14\n" +
@@ -5740,7 +5670,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"operations\x18\x02 \x01(\fR\n" +
 	"operations\x12\x16\n" +
-	"\x06packed\x18\x03 \x01(\rR\x06packed\"\xbf\x06\n" +
+	"\x06packed\x18\x03 \x01(\rR\x06packed\"\xf2\x06\n" +
 	"\x14ReplicateLogResponse\x122\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.raftlog.v1.PositionH\x00R\bposition\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x14.raftlog.v1.ProgressH\x00R\bprogress\x12=\n" +
@@ -5758,12 +5688,15 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aoutputs\x18\x16 \x01(\v2\x1a.raftlog.v1.EmittedOutputsH\x00R\aoutputs\x12:\n" +
 	"\x06expiry\x18\x17 \x01(\v2 .raftlog.v1.ExpiryReviewResponseH\x00R\x06expiry\x12?\n" +
 	"\rarchiver_call\x18\x18 \x01(\v2\x18.raftlog.v1.ArchiverCallH\x00R\farchiverCall\x129\n" +
-	"\tschedules\x18\x19 \x01(\v2\x19.raftlog.v1.ScheduleBatchH\x00R\tschedulesB\t\n" +
-	"\amessage\"_\n" +
-	"\fArchiverCall\x12\x10\n" +
-	"\x03old\x18\x01 \x01(\bR\x03old\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
-	"\x10age_milliseconds\x18\x03 \x01(\x04R\x0fageMilliseconds\"@\n" +
+	"\tschedules\x18\x19 \x01(\v2\x19.raftlog.v1.ScheduleBatchH\x00R\tschedules\x121\n" +
+	"\x06volume\x18\x1e \x01(\v2\x17.raftlog.v1.VolumeUsageH\x00R\x06volumeB\t\n" +
+	"\amessage\"\x84\x01\n" +
+	"\vVolumeUsage\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\x12#\n" +
+	"\rhistory_bytes\x18\x03 \x01(\x04R\fhistoryBytes\x12\x1b\n" +
+	"\tlog_bytes\x18\x04 \x01(\x04R\blogBytes\"@\n" +
 	"\aResults\x125\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.raftlog.v1.OperationResultR\aresults\"\xdf\x01\n" +
 	"\x0fOperationResult\x12\x14\n" +
@@ -5779,7 +5712,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12!\n" +
 	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\x12'\n" +
-	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\xb9\x04\n" +
+	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\xd5\x04\n" +
 	"\bPosition\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
@@ -5793,15 +5726,14 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"needsState\x12\x1b\n" +
 	"\ton_leader\x18\b \x01(\bR\bonLeader\x12\x1f\n" +
 	"\vclient_port\x18\t \x01(\rR\n" +
-	"clientPort\x12*\n" +
-	"\x11feature_level_max\x18\n" +
-	" \x01(\rR\x0ffeatureLevelMax\x12\x1d\n" +
-	"\n" +
-	"retain_all\x18\v \x01(\bR\tretainAll\x12!\n" +
+	"clientPort\x12!\n" +
 	"\fexecutes_all\x18\f \x01(\bR\vexecutesAll\x12'\n" +
-	"\x0fawaits_snapshot\x18\r \x01(\bR\x0eawaitsSnapshot\x12!\n" +
-	"\fhas_promised\x18\x0e \x01(\bR\vhasPromised\x126\n" +
-	"\x17directory_feature_level\x18\x0f \x01(\rR\x15directoryFeatureLevel\"\xc7\x03\n" +
+	"\x0fawaits_snapshot\x18\r \x01(\bR\x0eawaitsSnapshot\x126\n" +
+	"\x17directory_feature_level\x18\x0f \x01(\rR\x15directoryFeatureLevel\x12*\n" +
+	"\x03cap\x18\x10 \x01(\v2\x18.raftlog.v1.RetentionCapR\x03cap\x12%\n" +
+	"\x04base\x18\x11 \x01(\v2\x11.raftlog.v1.PlaceR\x04base\x12#\n" +
+	"\rlacking_index\x18\x12 \x01(\x04R\flackingIndexJ\x04\b\n" +
+	"\x10\vJ\x04\b\v\x10\fJ\x04\b\x0e\x10\x0f\"\xfb\x03\n" +
 	"\bProgress\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12!\n" +
@@ -5818,7 +5750,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	" \x01(\bR\awatched\x12\x1f\n" +
 	"\vlast_output\x18\v \x01(\x04R\n" +
 	"lastOutput\x121\n" +
-	"\ahistory\x18\f \x01(\v2\x17.raftlog.v1.KeptHistoryR\ahistory\",\n" +
+	"\ahistory\x18\f \x01(\v2\x17.raftlog.v1.KeptHistoryR\ahistory\x122\n" +
+	"\x15wanted_snapshot_index\x18\r \x01(\x04R\x13wantedSnapshotIndex\",\n" +
 	"\vSealHistory\x12\x1d\n" +
 	"\n" +
 	"retain_all\x18\x01 \x01(\bR\tretainAll\"\"\n" +
@@ -5868,7 +5801,7 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(ScheduleWalkObstacle)(0),        // 0: raftlog.v1.ScheduleWalkObstacle
 	(QueryRefusal)(0),                // 1: raftlog.v1.QueryRefusal
@@ -5895,79 +5828,79 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*NodeHello)(nil),                // 22: raftlog.v1.NodeHello
 	(*Parent)(nil),                   // 23: raftlog.v1.Parent
 	(*Start)(nil),                    // 24: raftlog.v1.Start
-	(*Feed)(nil),                     // 25: raftlog.v1.Feed
-	(*PackedFeed)(nil),               // 26: raftlog.v1.PackedFeed
-	(*ReplicatedOperation)(nil),      // 27: raftlog.v1.ReplicatedOperation
-	(*TakeSnapshot)(nil),             // 28: raftlog.v1.TakeSnapshot
-	(*Snapshot)(nil),                 // 29: raftlog.v1.Snapshot
-	(*SnapshotChunk)(nil),            // 30: raftlog.v1.SnapshotChunk
-	(*SnapshotKept)(nil),             // 31: raftlog.v1.SnapshotKept
-	(*ReadIndexAnswer)(nil),          // 32: raftlog.v1.ReadIndexAnswer
-	(*Query)(nil),                    // 33: raftlog.v1.Query
-	(*ResultsWanted)(nil),            // 34: raftlog.v1.ResultsWanted
-	(*Leading)(nil),                  // 35: raftlog.v1.Leading
-	(*CommittedParking)(nil),         // 36: raftlog.v1.CommittedParking
-	(*ParkingReport)(nil),            // 37: raftlog.v1.ParkingReport
-	(*ConsumersControl)(nil),         // 38: raftlog.v1.ConsumersControl
-	(*ConsumersCheckpoint)(nil),      // 39: raftlog.v1.ConsumersCheckpoint
-	(*ExpiryReviewRequest)(nil),      // 40: raftlog.v1.ExpiryReviewRequest
-	(*ExpiryReviewResponse)(nil),     // 41: raftlog.v1.ExpiryReviewResponse
-	(*ScheduleBatch)(nil),            // 42: raftlog.v1.ScheduleBatch
-	(*ScheduleBatchFiring)(nil),      // 43: raftlog.v1.ScheduleBatchFiring
-	(*ScheduleBatchCursor)(nil),      // 44: raftlog.v1.ScheduleBatchCursor
-	(*ScheduleBatchResponse)(nil),    // 45: raftlog.v1.ScheduleBatchResponse
-	(*OutputsWanted)(nil),            // 46: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 47: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 48: raftlog.v1.ReplicateLogResponse
-	(*ArchiverCall)(nil),             // 49: raftlog.v1.ArchiverCall
-	(*Results)(nil),                  // 50: raftlog.v1.Results
-	(*OperationResult)(nil),          // 51: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 52: raftlog.v1.Place
-	(*Position)(nil),                 // 53: raftlog.v1.Position
-	(*Progress)(nil),                 // 54: raftlog.v1.Progress
-	(*SealHistory)(nil),              // 55: raftlog.v1.SealHistory
-	(*ReadIndexRequest)(nil),         // 56: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 57: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 58: raftlog.v1.QueryRefused
-	nil,                              // 59: raftlog.v1.CopiedOperations.CutoffsEntry
-	nil,                              // 60: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 61: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 62: raftlog.v1.ConsumerFilter
-	(*EraseRequest)(nil),             // 63: raftlog.v1.EraseRequest
-	(*GetErasureRequest)(nil),        // 64: raftlog.v1.GetErasureRequest
-	(*EraseResponse)(nil),            // 65: raftlog.v1.EraseResponse
-	(*MemberErasure)(nil),            // 66: raftlog.v1.MemberErasure
-	(*DeclareConsumerRequest)(nil),   // 67: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 68: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 69: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 70: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 71: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 72: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 73: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 74: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 75: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 76: raftlog.v1.ResetConsumerRequest
-	(*PauseConsumerRequest)(nil),     // 77: raftlog.v1.PauseConsumerRequest
-	(*ResumeConsumerRequest)(nil),    // 78: raftlog.v1.ResumeConsumerRequest
-	(*RedeliverRequest)(nil),         // 79: raftlog.v1.RedeliverRequest
-	(*DeclareConsumerResponse)(nil),  // 80: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 81: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 82: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 83: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 84: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 85: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 86: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 87: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 88: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 89: raftlog.v1.ResetConsumerResponse
-	(*PauseConsumerResponse)(nil),    // 90: raftlog.v1.PauseConsumerResponse
-	(*ResumeConsumerResponse)(nil),   // 91: raftlog.v1.ResumeConsumerResponse
-	(*RedeliverResponse)(nil),        // 92: raftlog.v1.RedeliverResponse
-	(*Condition)(nil),                // 93: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 94: raftlog.v1.OperationTrace
-	(*PrefixExpiry)(nil),             // 95: raftlog.v1.PrefixExpiry
-	(*ExecutorStatus)(nil),           // 96: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 97: raftlog.v1.ExecutionOutcome
+	(*PackedFeed)(nil),               // 25: raftlog.v1.PackedFeed
+	(*TakeSnapshot)(nil),             // 26: raftlog.v1.TakeSnapshot
+	(*Snapshot)(nil),                 // 27: raftlog.v1.Snapshot
+	(*SnapshotChunk)(nil),            // 28: raftlog.v1.SnapshotChunk
+	(*SnapshotKept)(nil),             // 29: raftlog.v1.SnapshotKept
+	(*ReadIndexAnswer)(nil),          // 30: raftlog.v1.ReadIndexAnswer
+	(*Query)(nil),                    // 31: raftlog.v1.Query
+	(*ResultsWanted)(nil),            // 32: raftlog.v1.ResultsWanted
+	(*Leading)(nil),                  // 33: raftlog.v1.Leading
+	(*CommittedParking)(nil),         // 34: raftlog.v1.CommittedParking
+	(*ParkingReport)(nil),            // 35: raftlog.v1.ParkingReport
+	(*ConsumersControl)(nil),         // 36: raftlog.v1.ConsumersControl
+	(*ConsumersCheckpoint)(nil),      // 37: raftlog.v1.ConsumersCheckpoint
+	(*ExpiryReviewRequest)(nil),      // 38: raftlog.v1.ExpiryReviewRequest
+	(*ExpiryReviewResponse)(nil),     // 39: raftlog.v1.ExpiryReviewResponse
+	(*ScheduleBatch)(nil),            // 40: raftlog.v1.ScheduleBatch
+	(*ScheduleBatchFiring)(nil),      // 41: raftlog.v1.ScheduleBatchFiring
+	(*ScheduleBatchCursor)(nil),      // 42: raftlog.v1.ScheduleBatchCursor
+	(*ScheduleBatchResponse)(nil),    // 43: raftlog.v1.ScheduleBatchResponse
+	(*OutputsWanted)(nil),            // 44: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 45: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 46: raftlog.v1.ReplicateLogResponse
+	(*VolumeUsage)(nil),              // 47: raftlog.v1.VolumeUsage
+	(*Results)(nil),                  // 48: raftlog.v1.Results
+	(*OperationResult)(nil),          // 49: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 50: raftlog.v1.Place
+	(*Position)(nil),                 // 51: raftlog.v1.Position
+	(*Progress)(nil),                 // 52: raftlog.v1.Progress
+	(*SealHistory)(nil),              // 53: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 54: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 55: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 56: raftlog.v1.QueryRefused
+	nil,                              // 57: raftlog.v1.CopiedOperations.CutoffsEntry
+	nil,                              // 58: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 59: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 60: raftlog.v1.ConsumerFilter
+	(*EraseRequest)(nil),             // 61: raftlog.v1.EraseRequest
+	(*GetErasureRequest)(nil),        // 62: raftlog.v1.GetErasureRequest
+	(*EraseResponse)(nil),            // 63: raftlog.v1.EraseResponse
+	(*MemberErasure)(nil),            // 64: raftlog.v1.MemberErasure
+	(*DeclareConsumerRequest)(nil),   // 65: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 66: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 67: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 68: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 69: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 70: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 71: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 72: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 73: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 74: raftlog.v1.ResetConsumerRequest
+	(*PauseConsumerRequest)(nil),     // 75: raftlog.v1.PauseConsumerRequest
+	(*ResumeConsumerRequest)(nil),    // 76: raftlog.v1.ResumeConsumerRequest
+	(*RedeliverRequest)(nil),         // 77: raftlog.v1.RedeliverRequest
+	(*DeclareConsumerResponse)(nil),  // 78: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 79: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 80: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 81: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 82: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 83: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 84: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 85: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 86: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 87: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerResponse)(nil),    // 88: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerResponse)(nil),   // 89: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverResponse)(nil),        // 90: raftlog.v1.RedeliverResponse
+	(*Condition)(nil),                // 91: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 92: raftlog.v1.OperationTrace
+	(*PrefixExpiry)(nil),             // 93: raftlog.v1.PrefixExpiry
+	(*ExecutorStatus)(nil),           // 94: raftlog.v1.ExecutorStatus
+	(*ArchiverCall)(nil),             // 95: raftlog.v1.ArchiverCall
+	(ExecutionOutcome)(0),            // 96: raftlog.v1.ExecutionOutcome
+	(*RetentionCap)(nil),             // 97: raftlog.v1.RetentionCap
 	(*KeptHistory)(nil),              // 98: raftlog.v1.KeptHistory
 	(*ListParkedRequest)(nil),        // 99: raftlog.v1.ListParkedRequest
 	(*ControlExecutionRequest)(nil),  // 100: raftlog.v1.ControlExecutionRequest
@@ -5975,125 +5908,128 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*ControlExecutionResponse)(nil), // 102: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	61,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	59,  // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
 	5,   // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	62,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	63,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
-	64,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
-	8,   // 5: raftlog.v1.HistoryQuestion.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperations
-	7,   // 6: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
-	10,  // 7: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
-	65,  // 8: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
-	66,  // 9: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
-	9,   // 10: raftlog.v1.HistoryPart.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperationOutcome
-	59,  // 11: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
-	5,   // 12: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	6,   // 13: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	15,  // 14: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	67,  // 15: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	68,  // 16: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	69,  // 17: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	70,  // 18: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	71,  // 19: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	72,  // 20: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	73,  // 21: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	74,  // 22: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	75,  // 23: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	76,  // 24: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	77,  // 25: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
-	78,  // 26: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
-	79,  // 27: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
-	80,  // 28: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	81,  // 29: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	82,  // 30: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	83,  // 31: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	84,  // 32: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	85,  // 33: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	86,  // 34: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	87,  // 35: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	88,  // 36: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	89,  // 37: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	90,  // 38: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
-	91,  // 39: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
-	92,  // 40: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
-	60,  // 41: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	93,  // 42: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	22,  // 43: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	24,  // 44: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	25,  // 45: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	32,  // 46: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	28,  // 47: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	30,  // 48: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	31,  // 49: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	33,  // 50: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	34,  // 51: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	35,  // 52: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	36,  // 53: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	26,  // 54: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	38,  // 55: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	46,  // 56: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	55,  // 57: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	10,  // 58: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
-	23,  // 59: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	52,  // 60: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
-	29,  // 61: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	52,  // 62: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	27,  // 63: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	94,  // 64: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	94,  // 65: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	52,  // 66: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	29,  // 67: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	40,  // 68: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
-	45,  // 69: raftlog.v1.ConsumersControl.schedules_settled:type_name -> raftlog.v1.ScheduleBatchResponse
-	95,  // 70: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	43,  // 71: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
-	44,  // 72: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
+	60,  // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	61,  // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
+	62,  // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
+	61,  // 5: raftlog.v1.HistoryQuestion.withdrawn_settings:type_name -> raftlog.v1.EraseRequest
+	61,  // 6: raftlog.v1.HistoryQuestion.old_imports:type_name -> raftlog.v1.EraseRequest
+	8,   // 7: raftlog.v1.HistoryQuestion.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperations
+	7,   // 8: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
+	10,  // 9: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
+	63,  // 10: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
+	64,  // 11: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
+	9,   // 12: raftlog.v1.HistoryPart.schedule_outcomes:type_name -> raftlog.v1.ScheduleOperationOutcome
+	57,  // 13: raftlog.v1.CopiedOperations.cutoffs:type_name -> raftlog.v1.CopiedOperations.CutoffsEntry
+	50,  // 14: raftlog.v1.CopiedOperations.source_base:type_name -> raftlog.v1.Place
+	5,   // 15: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	6,   // 16: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	15,  // 17: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	65,  // 18: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	66,  // 19: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	67,  // 20: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	68,  // 21: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	69,  // 22: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	70,  // 23: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	71,  // 24: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	72,  // 25: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	73,  // 26: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	74,  // 27: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	75,  // 28: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
+	76,  // 29: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
+	77,  // 30: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
+	78,  // 31: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	79,  // 32: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	80,  // 33: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	81,  // 34: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	82,  // 35: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	83,  // 36: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	84,  // 37: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	85,  // 38: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	86,  // 39: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	87,  // 40: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	88,  // 41: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
+	89,  // 42: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
+	90,  // 43: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
+	58,  // 44: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	91,  // 45: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	22,  // 46: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	24,  // 47: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	30,  // 48: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	26,  // 49: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	28,  // 50: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	29,  // 51: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	31,  // 52: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	32,  // 53: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	33,  // 54: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	34,  // 55: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	25,  // 56: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	36,  // 57: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	44,  // 58: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	53,  // 59: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	10,  // 60: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	23,  // 61: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	50,  // 62: raftlog.v1.NodeHello.log_start:type_name -> raftlog.v1.Place
+	27,  // 63: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	50,  // 64: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	92,  // 65: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	50,  // 66: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	27,  // 67: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	38,  // 68: raftlog.v1.ConsumersControl.review_expiry:type_name -> raftlog.v1.ExpiryReviewRequest
+	43,  // 69: raftlog.v1.ConsumersControl.schedules_settled:type_name -> raftlog.v1.ScheduleBatchResponse
+	93,  // 70: raftlog.v1.ExpiryReviewResponse.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	41,  // 71: raftlog.v1.ScheduleBatch.firings:type_name -> raftlog.v1.ScheduleBatchFiring
+	42,  // 72: raftlog.v1.ScheduleBatch.cursor:type_name -> raftlog.v1.ScheduleBatchCursor
 	0,   // 73: raftlog.v1.ScheduleBatch.obstacle:type_name -> raftlog.v1.ScheduleWalkObstacle
-	53,  // 74: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	54,  // 75: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	56,  // 76: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	30,  // 77: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	57,  // 78: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	50,  // 79: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	96,  // 80: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	37,  // 81: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	39,  // 82: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	51,  // 74: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	52,  // 75: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	54,  // 76: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	28,  // 77: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	55,  // 78: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	48,  // 79: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	94,  // 80: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	35,  // 81: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	37,  // 82: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
 	4,   // 83: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	47,  // 84: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	41,  // 85: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
-	49,  // 86: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
-	42,  // 87: raftlog.v1.ReplicateLogResponse.schedules:type_name -> raftlog.v1.ScheduleBatch
-	51,  // 88: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	97,  // 89: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	52,  // 90: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	52,  // 91: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	52,  // 92: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	98,  // 93: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	58,  // 94: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	1,   // 95: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	21,  // 96: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	17,  // 97: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	19,  // 98: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	99,  // 99: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	100, // 100: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	14,  // 101: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	11,  // 102: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	12,  // 103: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	2,   // 104: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	48,  // 105: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	18,  // 106: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	20,  // 107: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	101, // 108: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	102, // 109: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	16,  // 110: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	6,   // 111: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	13,  // 112: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	3,   // 113: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	105, // [105:114] is the sub-list for method output_type
-	96,  // [96:105] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	45,  // 84: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	39,  // 85: raftlog.v1.ReplicateLogResponse.expiry:type_name -> raftlog.v1.ExpiryReviewResponse
+	95,  // 86: raftlog.v1.ReplicateLogResponse.archiver_call:type_name -> raftlog.v1.ArchiverCall
+	40,  // 87: raftlog.v1.ReplicateLogResponse.schedules:type_name -> raftlog.v1.ScheduleBatch
+	47,  // 88: raftlog.v1.ReplicateLogResponse.volume:type_name -> raftlog.v1.VolumeUsage
+	49,  // 89: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	96,  // 90: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	50,  // 91: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	50,  // 92: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	50,  // 93: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	97,  // 94: raftlog.v1.Position.cap:type_name -> raftlog.v1.RetentionCap
+	50,  // 95: raftlog.v1.Position.base:type_name -> raftlog.v1.Place
+	98,  // 96: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	56,  // 97: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	1,   // 98: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	21,  // 99: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	17,  // 100: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	19,  // 101: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	99,  // 102: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	100, // 103: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	14,  // 104: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	11,  // 105: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	12,  // 106: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	2,   // 107: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	46,  // 108: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	18,  // 109: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	20,  // 110: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	101, // 111: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	102, // 112: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	16,  // 113: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	6,   // 114: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	13,  // 115: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	3,   // 116: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	108, // [108:117] is the sub-list for method output_type
+	99,  // [99:108] is the sub-list for method input_type
+	99,  // [99:99] is the sub-list for extension type_name
+	99,  // [99:99] is the sub-list for extension extendee
+	0,   // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -6119,6 +6055,8 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*HistoryQuestion_Erasure)(nil),
 		(*HistoryQuestion_CutoffsInCluster)(nil),
 		(*HistoryQuestion_FiredBeforeErasure)(nil),
+		(*HistoryQuestion_WithdrawnSettings)(nil),
+		(*HistoryQuestion_OldImports)(nil),
 		(*HistoryQuestion_ScheduleOutcomes)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[4].OneofWrappers = []any{
@@ -6158,7 +6096,6 @@ func file_raftlog_v1_replicator_proto_init() {
 	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{
 		(*ReplicateLogRequest_Hello)(nil),
 		(*ReplicateLogRequest_Start)(nil),
-		(*ReplicateLogRequest_Feed)(nil),
 		(*ReplicateLogRequest_ReadIndex)(nil),
 		(*ReplicateLogRequest_TakeSnapshot)(nil),
 		(*ReplicateLogRequest_Restore)(nil),
@@ -6172,8 +6109,9 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_OutputsWanted)(nil),
 		(*ReplicateLogRequest_SealHistory)(nil),
 		(*ReplicateLogRequest_Copied)(nil),
-		(*ReplicateLogRequest_RejectOldArchivers)(nil),
 		(*ReplicateLogRequest_Cutoffs)(nil),
+		(*ReplicateLogRequest_FeatureLevel)(nil),
+		(*ReplicateLogRequest_StateSnapshot)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[22].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
@@ -6182,8 +6120,8 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*Start_Restore)(nil),
 		(*Start_BeginAfter)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[36].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[32].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{
 		(*ConsumersControl_Load)(nil),
 		(*ConsumersControl_Begin)(nil),
 		(*ConsumersControl_Committed)(nil),
@@ -6192,11 +6130,11 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_End)(nil),
 		(*ConsumersControl_LogTimeMicros)(nil),
 		(*ConsumersControl_ReviewExpiry)(nil),
-		(*ConsumersControl_OpenGateLogTimeMicros)(nil),
 		(*ConsumersControl_SchedulesSettled)(nil),
+		(*ConsumersControl_ClockCorrections)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[46].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[38].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[44].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
 		(*ReplicateLogResponse_ReadIndex)(nil),
@@ -6211,15 +6149,16 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_Expiry)(nil),
 		(*ReplicateLogResponse_ArchiverCall)(nil),
 		(*ReplicateLogResponse_Schedules)(nil),
+		(*ReplicateLogResponse_Volume)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[49].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[47].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   59,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -35,6 +35,10 @@ const (
 //
 // For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
 // answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+//
+// A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+// request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+// version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
 type ReplicatorClient interface {
 	ReplicateLog(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReplicateLogRequest, ReplicateLogResponse], error)
 	// Returns hashes of committed operations that the node's log no longer has, so that the node can tell a retry from a reused sequence.
@@ -161,6 +165,10 @@ func (c *replicatorClient) ReadOwnResults(ctx context.Context, in *ReadOwnResult
 //
 // For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
 // answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+//
+// A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+// request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+// version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
 type ReplicatorServer interface {
 	ReplicateLog(grpc.BidiStreamingServer[ReplicateLogRequest, ReplicateLogResponse]) error
 	// Returns hashes of committed operations that the node's log no longer has, so that the node can tell a retry from a reused sequence.

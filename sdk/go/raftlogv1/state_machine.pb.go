@@ -225,8 +225,10 @@ type AppliedOperation struct {
 	Submitter string `protobuf:"bytes,7,opt,name=submitter,proto3" json:"submitter,omitempty"`
 	// The next operation belongs to the same submission. False for the last operation of a submission.
 	SubmissionContinues bool `protobuf:"varint,8,opt,name=submission_continues,json=submissionContinues,proto3" json:"submission_continues,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// As in LoggedOperation. If it is not empty, it takes the place of index and time in the cause of an output.
+	DerivedId     string `protobuf:"bytes,9,opt,name=derived_id,json=derivedId,proto3" json:"derived_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AppliedOperation) Reset() {
@@ -313,6 +315,13 @@ func (x *AppliedOperation) GetSubmissionContinues() bool {
 		return x.SubmissionContinues
 	}
 	return false
+}
+
+func (x *AppliedOperation) GetDerivedId() string {
+	if x != nil {
+		return x.DerivedId
+	}
+	return ""
 }
 
 type ApplyResponse struct {
@@ -1132,7 +1141,10 @@ type StateMachineOutput struct {
 	// At most 256 bytes without control characters, not beginning with "$"; may be empty.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters.
-	Headers       map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Headers map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Tells this output from all others with the same content, and is the same whenever it is emitted again after a restore: such as the
+	// key and the deadline of a timer, and a count. The output's ID comes from it. If it is empty, the ID is INDEX-TIME.
+	Cause         string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1188,6 +1200,13 @@ func (x *StateMachineOutput) GetHeaders() map[string]string {
 	return nil
 }
 
+func (x *StateMachineOutput) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
 var File_raftlog_v1_state_machine_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_state_machine_proto_rawDesc = "" +
@@ -1209,7 +1228,7 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\x0fApplyOperations\x12<\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1c.raftlog.v1.AppliedOperationR\n" +
-	"operations\"\xdd\x02\n" +
+	"operations\"\xfc\x02\n" +
 	"\x10AppliedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -1219,7 +1238,9 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\vtime_micros\x18\x06 \x01(\x04R\n" +
 	"timeMicros\x12\x1c\n" +
 	"\tsubmitter\x18\a \x01(\tR\tsubmitter\x121\n" +
-	"\x14submission_continues\x18\b \x01(\bR\x13submissionContinues\x1a:\n" +
+	"\x14submission_continues\x18\b \x01(\bR\x13submissionContinues\x12\x1d\n" +
+	"\n" +
+	"derived_id\x18\t \x01(\tR\tderivedId\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbc\x01\n" +
@@ -1271,11 +1292,12 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\x1aStateMachineOutputsRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"W\n" +
 	"\x1bStateMachineOutputsResponse\x128\n" +
-	"\aoutputs\x18\x01 \x03(\v2\x1e.raftlog.v1.StateMachineOutputR\aoutputs\"\xc5\x01\n" +
+	"\aoutputs\x18\x01 \x03(\v2\x1e.raftlog.v1.StateMachineOutputR\aoutputs\"\xdb\x01\n" +
 	"\x12StateMachineOutput\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12E\n" +
-	"\aheaders\x18\x03 \x03(\v2+.raftlog.v1.StateMachineOutput.HeadersEntryR\aheaders\x1a:\n" +
+	"\aheaders\x18\x03 \x03(\v2+.raftlog.v1.StateMachineOutput.HeadersEntryR\aheaders\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x012\xa9\x03\n" +

@@ -41,11 +41,11 @@ const (
 // state. Nothing else fires a deadline: no query, no restore, and never the container's own clock. When a deadline is due and no operation
 // comes, the leader appends a tick: an ordinary operation with the subject "$tick" and the data "tick". Clients cannot submit that subject.
 // A tick has no effect of its own, and its result is empty. It may arrive although nothing is due, also on a stream of version 1. The leader
-// appends at most 100 ticks a second, and none below feature level 3. While the time of the log's last operation is at or after the
+// appends at most 100 ticks a second. While the time of the log's last operation is at or after the
 // deadline, it appends one only if its container has applied the whole log.
 //
 // Outputs (version 3): while it applies an operation or fires a deadline, a container may emit outputs. It keeps them in a queue in its
-// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. From feature level 4 on, the leader
+// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. The leader
 // appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
 // that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
 // empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
@@ -160,11 +160,11 @@ func (c *stateMachineClient) Outputs(ctx context.Context, in *StateMachineOutput
 // state. Nothing else fires a deadline: no query, no restore, and never the container's own clock. When a deadline is due and no operation
 // comes, the leader appends a tick: an ordinary operation with the subject "$tick" and the data "tick". Clients cannot submit that subject.
 // A tick has no effect of its own, and its result is empty. It may arrive although nothing is due, also on a stream of version 1. The leader
-// appends at most 100 ticks a second, and none below feature level 3. While the time of the log's last operation is at or after the
+// appends at most 100 ticks a second. While the time of the log's last operation is at or after the
 // deadline, it appends one only if its container has applied the whole log.
 //
 // Outputs (version 3): while it applies an operation or fires a deadline, a container may emit outputs. It keeps them in a queue in its
-// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. From feature level 4 on, the leader
+// state, snapshots included, numbers them 1, 2, 3, ... and reports the newest number as last_output. The leader
 // appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
 // that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
 // empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.

@@ -86,12 +86,10 @@ type ExpiryObstacleKind int32
 
 const (
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_UNSPECIFIED ExpiryObstacleKind = 0
-	// The cluster is below feature level 6.
+	// A member has another executor than none, and the feature level is too low for that.
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL ExpiryObstacleKind = 1
-	// A member lacks --retain-all, or has an executor.
+	// A voter drops old operations. A leader of version 0.5.0 also reports this for any executor but none.
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE ExpiryObstacleKind = 2
-	// An archiver that does not support feature level 6 has called recently.
-	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER ExpiryObstacleKind = 3
 	// The leader waits for the report of a replicator.
 	ExpiryObstacleKind_EXPIRY_OBSTACLE_KIND_NO_REPLICATOR ExpiryObstacleKind = 4
 	// The disks are still full, although expiry has used its part of their reserves.
@@ -104,7 +102,6 @@ var (
 		0: "EXPIRY_OBSTACLE_KIND_UNSPECIFIED",
 		1: "EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL",
 		2: "EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE",
-		3: "EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER",
 		4: "EXPIRY_OBSTACLE_KIND_NO_REPLICATOR",
 		5: "EXPIRY_OBSTACLE_KIND_RESERVE_USED",
 	}
@@ -112,7 +109,6 @@ var (
 		"EXPIRY_OBSTACLE_KIND_UNSPECIFIED":    0,
 		"EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL":  1,
 		"EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE": 2,
-		"EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER":   3,
 		"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR":  4,
 		"EXPIRY_OBSTACLE_KIND_RESERVE_USED":   5,
 	}
@@ -297,6 +293,10 @@ const (
 	// Within the election timeout, the node has not heard from a leader or, if it leads, from a majority.
 	NotReadyKind_NOT_READY_KIND_NO_LEADER               NotReadyKind = 6
 	NotReadyKind_NOT_READY_KIND_REPLICATOR_DISCONNECTED NotReadyKind = 7
+	// The cluster is below the feature levels at which the node serves.
+	NotReadyKind_NOT_READY_KIND_FEATURE_LEVEL NotReadyKind = 8
+	// The node and its replicator have different versions.
+	NotReadyKind_NOT_READY_KIND_REPLICATOR_VERSION NotReadyKind = 9
 )
 
 // Enum value maps for NotReadyKind.
@@ -310,6 +310,8 @@ var (
 		5: "NOT_READY_KIND_NOT_IN_CONFIGURATION",
 		6: "NOT_READY_KIND_NO_LEADER",
 		7: "NOT_READY_KIND_REPLICATOR_DISCONNECTED",
+		8: "NOT_READY_KIND_FEATURE_LEVEL",
+		9: "NOT_READY_KIND_REPLICATOR_VERSION",
 	}
 	NotReadyKind_value = map[string]int32{
 		"NOT_READY_KIND_UNSPECIFIED":             0,
@@ -320,6 +322,8 @@ var (
 		"NOT_READY_KIND_NOT_IN_CONFIGURATION":    5,
 		"NOT_READY_KIND_NO_LEADER":               6,
 		"NOT_READY_KIND_REPLICATOR_DISCONNECTED": 7,
+		"NOT_READY_KIND_FEATURE_LEVEL":           8,
+		"NOT_READY_KIND_REPLICATOR_VERSION":      9,
 	}
 )
 
@@ -355,15 +359,16 @@ type FeatureLevelWaitKind int32
 const (
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_UNSPECIFIED FeatureLevelWaitKind = 0
 	// The member does not answer the leader.
-	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_NO_ANSWER      FeatureLevelWaitKind = 1
-	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_OLD_NODE       FeatureLevelWaitKind = 2
-	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR  FeatureLevelWaitKind = 3
+	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_NO_ANSWER     FeatureLevelWaitKind = 1
+	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_OLD_NODE      FeatureLevelWaitKind = 2
+	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR FeatureLevelWaitKind = 3
+	// Only from a leader of version 0.5.0.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR FeatureLevelWaitKind = 4
-	// All members support the level, and --feature-level-delay has not ended.
+	// Only from a leader of version 0.5.0: all members support the level, and its --feature-level-delay has not ended.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_DELAY FeatureLevelWaitKind = 5
 	// The leader is about to raise the level.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_RAISING FeatureLevelWaitKind = 6
-	// All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it.
+	// All members support the level, and RaiseFeatureLevel would raise it.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_COMMAND FeatureLevelWaitKind = 7
 )
 
@@ -548,9 +553,9 @@ type NodeStatus struct {
 	AccessRules bool `protobuf:"varint,42,opt,name=access_rules,json=accessRules,proto3" json:"access_rules,omitempty"`
 	// Why changed certificates or access rules are not in force; empty if there is no such problem.
 	SecurityProblem string `protobuf:"bytes,43,opt,name=security_problem,json=securityProblem,proto3" json:"security_problem,omitempty"`
-	// The commit of the source that the node was built from, or "unknown". Empty from version 0.1.0.
+	// The commit of the source that the node was built from, or "unknown".
 	GitCommit string `protobuf:"bytes,44,opt,name=git_commit,json=gitCommit,proto3" json:"git_commit,omitempty"`
-	// Why the node is not ready, for applications that act on it. Empty if it is ready, and from old versions, which only send reason.
+	// Why the node is not ready, for applications that act on it. Empty if it is ready.
 	NotReadyReasons []*NotReadyReason `protobuf:"bytes,45,rep,name=not_ready_reasons,json=notReadyReasons,proto3" json:"not_ready_reasons,omitempty"`
 	// The node leads, and refuses submissions because its own disk or log is full, or those of too many other members.
 	LacksRoom bool `protobuf:"varint,46,opt,name=lacks_room,json=lacksRoom,proto3" json:"lacks_room,omitempty"`
@@ -559,28 +564,32 @@ type NodeStatus struct {
 	CommitMicroseconds uint64 `protobuf:"varint,48,opt,name=commit_microseconds,json=commitMicroseconds,proto3" json:"commit_microseconds,omitempty"`
 	// On a leader whose version supports a higher feature level than the cluster's: why it does not raise the level.
 	FeatureLevelWait *FeatureLevelWait `protobuf:"bytes,49,opt,name=feature_level_wait,json=featureLevelWait,proto3" json:"feature_level_wait,omitempty"`
-	// The member keeps all operations (--retain-all).
+	// The member keeps all operations: it has no cap.
 	RetainAll bool `protobuf:"varint,50,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	// The first operation of feature level 3, which has a time and may have a subject; 0 below that level.
 	AttributesFrom uint64 `protobuf:"varint,51,opt,name=attributes_from,json=attributesFrom,proto3" json:"attributes_from,omitempty"`
 	// attributes_hash of LoggedOperation, at last_index.
 	AttributesHash uint64 `protobuf:"fixed64,52,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
-	// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
-	// log has not followed a jump of those clocks. Absent from old versions.
+	// On a leader: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
+	// log has not followed a jump of those clocks.
 	LogTimeOffsetMicros *int64 `protobuf:"zigzag64,53,opt,name=log_time_offset_micros,json=logTimeOffsetMicros,proto3,oneof" json:"log_time_offset_micros,omitempty"`
-	// Absent if the member drops old operations, and from old versions, which have their history in the node's log.
+	// Absent if the member drops old operations.
 	History *HistoryStatus `protobuf:"bytes,54,opt,name=history,proto3" json:"history,omitempty"`
-	// Absent while the features of level 6 may be used, and from old versions.
-	FeatureGate *FeatureGateStatus `protobuf:"bytes,70,opt,name=feature_gate,json=featureGate,proto3" json:"feature_gate,omitempty"`
-	// Names, for people, an archiver that is too old for the features that the cluster has used. Empty once a newer archiver has called, or 48
-	// hours after the last call. Only the leader knows of all archivers.
-	RejectedArchiver string `protobuf:"bytes,71,opt,name=rejected_archiver,json=rejectedArchiver,proto3" json:"rejected_archiver,omitempty"`
-	// Absent if the node has no --expire and knows of no cutoff, and from old versions.
+	// For each feature level that archivers support, the latest call that this member has had. An archiver
+	// below the cluster's level is rejected.
+	ArchiverCalls []*ArchiverCall `protobuf:"bytes,200,rep,name=archiver_calls,json=archiverCalls,proto3" json:"archiver_calls,omitempty"`
+	// Absent if the node has no --expire and knows of no cutoff.
 	Expiry *ExpiryStatus `protobuf:"bytes,60,opt,name=expiry,proto3" json:"expiry,omitempty"`
 	// Only from a leader whose replicator has found a schedule in the log.
-	Schedules     *ScheduleStatus `protobuf:"bytes,80,opt,name=schedules,proto3" json:"schedules,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Schedules *ScheduleStatus `protobuf:"bytes,80,opt,name=schedules,proto3" json:"schedules,omitempty"`
+	// The volume with the node's data. Absent until it is measured.
+	Volume *VolumeForecast `protobuf:"bytes,90,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The time since this node last heard from the leader that it names. Absent on a leader, and in the responses of WatchStatus.
+	LeaderContactMilliseconds *uint64 `protobuf:"varint,91,opt,name=leader_contact_milliseconds,json=leaderContactMilliseconds,proto3,oneof" json:"leader_contact_milliseconds,omitempty"`
+	// The last operation before the cluster got its feature_level. Absent below level 7.
+	FeatureLevelAfter *uint64 `protobuf:"varint,92,opt,name=feature_level_after,json=featureLevelAfter,proto3,oneof" json:"feature_level_after,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -991,18 +1000,11 @@ func (x *NodeStatus) GetHistory() *HistoryStatus {
 	return nil
 }
 
-func (x *NodeStatus) GetFeatureGate() *FeatureGateStatus {
+func (x *NodeStatus) GetArchiverCalls() []*ArchiverCall {
 	if x != nil {
-		return x.FeatureGate
+		return x.ArchiverCalls
 	}
 	return nil
-}
-
-func (x *NodeStatus) GetRejectedArchiver() string {
-	if x != nil {
-		return x.RejectedArchiver
-	}
-	return ""
 }
 
 func (x *NodeStatus) GetExpiry() *ExpiryStatus {
@@ -1019,6 +1021,109 @@ func (x *NodeStatus) GetSchedules() *ScheduleStatus {
 	return nil
 }
 
+func (x *NodeStatus) GetVolume() *VolumeForecast {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetLeaderContactMilliseconds() uint64 {
+	if x != nil && x.LeaderContactMilliseconds != nil {
+		return *x.LeaderContactMilliseconds
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetFeatureLevelAfter() uint64 {
+	if x != nil && x.FeatureLevelAfter != nil {
+		return *x.FeatureLevelAfter
+	}
+	return 0
+}
+
+// How long the space on a volume lasts.
+type VolumeForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The size of the volume.
+	Bytes uint64 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The free space that new operations can take. The member needs the rest to compress and compact its logs.
+	UsableBytes uint64 `protobuf:"varint,2,opt,name=usable_bytes,json=usableBytes,proto3" json:"usable_bytes,omitempty"`
+	// How fast the data of the process grow. 0 unless they have grown steadily, and by enough to predict when the volume is full.
+	GrowthBytesPerHour uint64 `protobuf:"varint,3,opt,name=growth_bytes_per_hour,json=growthBytesPerHour,proto3" json:"growth_bytes_per_hour,omitempty"`
+	// The time until the volume is full at that rate. Absent without a rate.
+	SecondsLeft *uint64 `protobuf:"varint,4,opt,name=seconds_left,json=secondsLeft,proto3,oneof" json:"seconds_left,omitempty"`
+	// The volume is full within four days, or little space is left.
+	Filling       bool `protobuf:"varint,5,opt,name=filling,proto3" json:"filling,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeForecast) Reset() {
+	*x = VolumeForecast{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeForecast) ProtoMessage() {}
+
+func (x *VolumeForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeForecast.ProtoReflect.Descriptor instead.
+func (*VolumeForecast) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VolumeForecast) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *VolumeForecast) GetUsableBytes() uint64 {
+	if x != nil {
+		return x.UsableBytes
+	}
+	return 0
+}
+
+func (x *VolumeForecast) GetGrowthBytesPerHour() uint64 {
+	if x != nil {
+		return x.GrowthBytesPerHour
+	}
+	return 0
+}
+
+func (x *VolumeForecast) GetSecondsLeft() uint64 {
+	if x != nil && x.SecondsLeft != nil {
+		return *x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *VolumeForecast) GetFilling() bool {
+	if x != nil {
+		return x.Filling
+	}
+	return false
+}
+
 // The leader's progress in firing schedules.
 type ScheduleStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1032,7 +1137,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1149,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1162,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ScheduleStatus) GetLateSeconds() uint64 {
@@ -1090,7 +1195,7 @@ type ExpiryStatus struct {
 
 func (x *ExpiryStatus) Reset() {
 	*x = ExpiryStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1207,7 @@ func (x *ExpiryStatus) String() string {
 func (*ExpiryStatus) ProtoMessage() {}
 
 func (x *ExpiryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1220,7 @@ func (x *ExpiryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryStatus.ProtoReflect.Descriptor instead.
 func (*ExpiryStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExpiryStatus) GetConfiguredRules() []string {
@@ -1158,7 +1263,7 @@ type ExpiryObstacle struct {
 
 func (x *ExpiryObstacle) Reset() {
 	*x = ExpiryObstacle{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1275,7 @@ func (x *ExpiryObstacle) String() string {
 func (*ExpiryObstacle) ProtoMessage() {}
 
 func (x *ExpiryObstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1288,7 @@ func (x *ExpiryObstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryObstacle.ProtoReflect.Descriptor instead.
 func (*ExpiryObstacle) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExpiryObstacle) GetKind() ExpiryObstacleKind {
@@ -1222,7 +1327,7 @@ type PrefixExpiry struct {
 	NextOperations *uint64 `protobuf:"varint,10,opt,name=next_operations,json=nextOperations,proto3,oneof" json:"next_operations,omitempty"`
 	// Absent unless a consumer keeps operations that are old enough from expiring.
 	Hold *ExpiryHold `protobuf:"bytes,11,opt,name=hold,proto3" json:"hold,omitempty"`
-	// The operations that the second age has taken before a consumer had finished them, since this leader began to serve consumers. An
+	// The operations that the second age has taken before a consumer had finished them, since the prefix got its rule. An
 	// operation counts once for each such consumer.
 	UnfinishedOperations uint64 `protobuf:"varint,12,opt,name=unfinished_operations,json=unfinishedOperations,proto3" json:"unfinished_operations,omitempty"`
 	unknownFields        protoimpl.UnknownFields
@@ -1231,7 +1336,7 @@ type PrefixExpiry struct {
 
 func (x *PrefixExpiry) Reset() {
 	*x = PrefixExpiry{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1243,7 +1348,7 @@ func (x *PrefixExpiry) String() string {
 func (*PrefixExpiry) ProtoMessage() {}
 
 func (x *PrefixExpiry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1256,7 +1361,7 @@ func (x *PrefixExpiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefixExpiry.ProtoReflect.Descriptor instead.
 func (*PrefixExpiry) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PrefixExpiry) GetPrefix() string {
@@ -1345,8 +1450,9 @@ func (x *PrefixExpiry) GetUnfinishedOperations() uint64 {
 
 // The consumer that holds a cutoff back the most.
 type ExpiryHold struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty if the executor has parked an operation of the prefix instead or, for a prefix in $schedule/, if a schedule is pending.
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// The oldest operation that it keeps from expiring. Clients that may read this operation get its subject that way.
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	// How long ago that operation reached the age of the rule.
@@ -1357,7 +1463,7 @@ type ExpiryHold struct {
 
 func (x *ExpiryHold) Reset() {
 	*x = ExpiryHold{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1475,7 @@ func (x *ExpiryHold) String() string {
 func (*ExpiryHold) ProtoMessage() {}
 
 func (x *ExpiryHold) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1488,7 @@ func (x *ExpiryHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiryHold.ProtoReflect.Descriptor instead.
 func (*ExpiryHold) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExpiryHold) GetConsumer() string {
@@ -1427,7 +1533,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1545,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1558,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HistoryStatus) GetState() HistoryState {
@@ -1536,7 +1642,7 @@ type KeptHistory struct {
 
 func (x *KeptHistory) Reset() {
 	*x = KeptHistory{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1654,7 @@ func (x *KeptHistory) String() string {
 func (*KeptHistory) ProtoMessage() {}
 
 func (x *KeptHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1667,7 @@ func (x *KeptHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptHistory.ProtoReflect.Descriptor instead.
 func (*KeptHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *KeptHistory) GetKeptThrough() uint64 {
@@ -1661,7 +1767,7 @@ type NotReadyReason struct {
 
 func (x *NotReadyReason) Reset() {
 	*x = NotReadyReason{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1779,7 @@ func (x *NotReadyReason) String() string {
 func (*NotReadyReason) ProtoMessage() {}
 
 func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1792,7 @@ func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotReadyReason.ProtoReflect.Descriptor instead.
 func (*NotReadyReason) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NotReadyReason) GetKind() NotReadyKind {
@@ -1703,32 +1809,34 @@ func (x *NotReadyReason) GetMessage() string {
 	return ""
 }
 
-// The features of level 6 wait for that level, or for an old archiver.
-type FeatureGateStatus struct {
+// The latest call of an archiver that a process knows of.
+type ArchiverCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One line, for people, about the old archiver. Empty below feature level 6. Only the leader knows of all archivers.
-	OldArchiver string `protobuf:"bytes,1,opt,name=old_archiver,json=oldArchiver,proto3" json:"old_archiver,omitempty"`
-	// The flags of this node and its replicator that have no effect meanwhile.
-	WaitingFlags  []string `protobuf:"bytes,2,rep,name=waiting_flags,json=waitingFlags,proto3" json:"waiting_flags,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Tells people which archiver it is. At most 256 bytes.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The time since the call.
+	AgeMilliseconds uint64 `protobuf:"varint,3,opt,name=age_milliseconds,json=ageMilliseconds,proto3" json:"age_milliseconds,omitempty"`
+	// The highest feature level that the archiver supports.
+	FeatureLevelMax uint32 `protobuf:"varint,4,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
-func (x *FeatureGateStatus) Reset() {
-	*x = FeatureGateStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[9]
+func (x *ArchiverCall) Reset() {
+	*x = ArchiverCall{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FeatureGateStatus) String() string {
+func (x *ArchiverCall) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FeatureGateStatus) ProtoMessage() {}
+func (*ArchiverCall) ProtoMessage() {}
 
-func (x *FeatureGateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[9]
+func (x *ArchiverCall) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1739,23 +1847,30 @@ func (x *FeatureGateStatus) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FeatureGateStatus.ProtoReflect.Descriptor instead.
-func (*FeatureGateStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
+// Deprecated: Use ArchiverCall.ProtoReflect.Descriptor instead.
+func (*ArchiverCall) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *FeatureGateStatus) GetOldArchiver() string {
+func (x *ArchiverCall) GetName() string {
 	if x != nil {
-		return x.OldArchiver
+		return x.Name
 	}
 	return ""
 }
 
-func (x *FeatureGateStatus) GetWaitingFlags() []string {
+func (x *ArchiverCall) GetAgeMilliseconds() uint64 {
 	if x != nil {
-		return x.WaitingFlags
+		return x.AgeMilliseconds
 	}
-	return nil
+	return 0
+}
+
+func (x *ArchiverCall) GetFeatureLevelMax() uint32 {
+	if x != nil {
+		return x.FeatureLevelMax
+	}
+	return 0
 }
 
 type FeatureLevelWait struct {
@@ -1764,7 +1879,7 @@ type FeatureLevelWait struct {
 	Kind FeatureLevelWaitKind `protobuf:"varint,1,opt,name=kind,proto3,enum=raftlog.v1.FeatureLevelWaitKind" json:"kind,omitempty"`
 	// The member that holds the level back; 0 if none does.
 	Node uint32 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
-	// What is left of --feature-level-delay.
+	// With FEATURE_LEVEL_WAIT_KIND_DELAY: what is left of the delay.
 	RemainingMilliseconds uint64 `protobuf:"varint,3,opt,name=remaining_milliseconds,json=remainingMilliseconds,proto3" json:"remaining_milliseconds,omitempty"`
 	// One line, for people.
 	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
@@ -1774,7 +1889,7 @@ type FeatureLevelWait struct {
 
 func (x *FeatureLevelWait) Reset() {
 	*x = FeatureLevelWait{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[10]
+	mi := &file_raftlog_v1_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1786,7 +1901,7 @@ func (x *FeatureLevelWait) String() string {
 func (*FeatureLevelWait) ProtoMessage() {}
 
 func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[10]
+	mi := &file_raftlog_v1_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1799,7 +1914,7 @@ func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeatureLevelWait.ProtoReflect.Descriptor instead.
 func (*FeatureLevelWait) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FeatureLevelWait) GetKind() FeatureLevelWaitKind {
@@ -1842,7 +1957,7 @@ type SnapshotFailure struct {
 
 func (x *SnapshotFailure) Reset() {
 	*x = SnapshotFailure{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[11]
+	mi := &file_raftlog_v1_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1854,7 +1969,7 @@ func (x *SnapshotFailure) String() string {
 func (*SnapshotFailure) ProtoMessage() {}
 
 func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[11]
+	mi := &file_raftlog_v1_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1867,7 +1982,7 @@ func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotFailure.ProtoReflect.Descriptor instead.
 func (*SnapshotFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SnapshotFailure) GetMessage() string {
@@ -1898,7 +2013,7 @@ type UnreachableMember struct {
 
 func (x *UnreachableMember) Reset() {
 	*x = UnreachableMember{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[12]
+	mi := &file_raftlog_v1_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1910,7 +2025,7 @@ func (x *UnreachableMember) String() string {
 func (*UnreachableMember) ProtoMessage() {}
 
 func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[12]
+	mi := &file_raftlog_v1_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1923,7 +2038,7 @@ func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreachableMember.ProtoReflect.Descriptor instead.
 func (*UnreachableMember) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UnreachableMember) GetMemberId() uint64 {
@@ -1966,7 +2081,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[13]
+	mi := &file_raftlog_v1_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2093,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[13]
+	mi := &file_raftlog_v1_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2106,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Leader) GetMemberId() uint64 {
@@ -2031,11 +2146,11 @@ type MemberProgress struct {
 	FeatureLevelMax uint32 `protobuf:"varint,8,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
 	// The member's replicator cannot execute operations: it is disconnected, or its executor fails.
 	ExecutionFails bool `protobuf:"varint,9,opt,name=execution_fails,json=executionFails,proto3" json:"execution_fails,omitempty"`
-	// How far the member's wall clock is ahead of the leader's. Absent until it has reported it, and for old versions.
+	// How far the member's wall clock is ahead of the leader's. Absent until it has reported it.
 	ClockOffsetMicros *int64 `protobuf:"zigzag64,10,opt,name=clock_offset_micros,json=clockOffsetMicros,proto3,oneof" json:"clock_offset_micros,omitempty"`
-	// The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions.
+	// The highest feature level that the member's replicator supports; 0 while it is not connected.
 	ReplicatorFeatureLevel uint32 `protobuf:"varint,11,opt,name=replicator_feature_level,json=replicatorFeatureLevel,proto3" json:"replicator_feature_level,omitempty"`
-	// The member keeps all operations (--retain-all).
+	// The member keeps all operations: it has no cap.
 	RetainAll     bool `protobuf:"varint,12,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2043,7 +2158,7 @@ type MemberProgress struct {
 
 func (x *MemberProgress) Reset() {
 	*x = MemberProgress{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[14]
+	mi := &file_raftlog_v1_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2170,7 @@ func (x *MemberProgress) String() string {
 func (*MemberProgress) ProtoMessage() {}
 
 func (x *MemberProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[14]
+	mi := &file_raftlog_v1_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2183,7 @@ func (x *MemberProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberProgress.ProtoReflect.Descriptor instead.
 func (*MemberProgress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MemberProgress) GetMemberId() uint64 {
@@ -2162,29 +2277,32 @@ type ReplicatorStatus struct {
 	LastIndex     uint64                 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	CommitIndex   uint64                 `protobuf:"varint,4,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
 	ExecutedIndex uint64                 `protobuf:"varint,5,opt,name=executed_index,json=executedIndex,proto3" json:"executed_index,omitempty"`
-	// Absent until the replicator has reported it, and for replicators of old versions.
+	// Absent until the replicator has reported it.
 	Executor *ExecutorStatus `protobuf:"bytes,6,opt,name=executor,proto3" json:"executor,omitempty"`
-	// HOST:PORT at which clients reach the replicator. Empty if it is not known, and for replicators of old versions.
+	// HOST:PORT at which clients reach the replicator. Empty if it is not known.
 	ClientAddress string `protobuf:"bytes,7,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
-	// Absent while no committed operation waits for the connected replicator, and from nodes of old versions.
+	// Absent while no committed operation waits for the connected replicator.
 	Backlog *ExecutionBacklog `protobuf:"bytes,8,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// The first operation that clients can read at the replicator: its history is complete from here on. 0 from old versions.
+	// The first operation that clients can read at the replicator: its history is complete from here on.
 	FirstIndex uint64 `protobuf:"varint,9,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	// The replicator drops no operation (--retain-all).
+	// The replicator drops no operation.
 	RetainAll bool `protobuf:"varint,10,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
-	// The highest feature level that the replicator supports. 0 from nodes of old versions, and while the replicator is not connected, unless
-	// it was of an old version when it last connected.
+	// The highest feature level that the replicator supports. 0 while it is not connected.
 	FeatureLevelMax uint32 `protobuf:"varint,11,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
 	// The feature level that a version had to support to read the replicator's directory, when the replicator last connected. After a
 	// restore, it may be above the level of the cluster. 0 if it is unknown.
 	DirectoryFeatureLevel uint32 `protobuf:"varint,12,opt,name=directory_feature_level,json=directoryFeatureLevel,proto3" json:"directory_feature_level,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// The volume with the replicator's data, which may be that of the node. Absent while the replicator does not report.
+	Volume *VolumeForecast `protobuf:"bytes,20,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The cap in the replicator's flags, when it last connected. It has no effect while retain_all is set.
+	Cap           *RetentionCap `protobuf:"bytes,13,opt,name=cap,proto3" json:"cap,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicatorStatus) Reset() {
 	*x = ReplicatorStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[15]
+	mi := &file_raftlog_v1_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2314,7 @@ func (x *ReplicatorStatus) String() string {
 func (*ReplicatorStatus) ProtoMessage() {}
 
 func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[15]
+	mi := &file_raftlog_v1_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2327,7 @@ func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatorStatus.ProtoReflect.Descriptor instead.
 func (*ReplicatorStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicatorStatus) GetConnected() bool {
@@ -2296,6 +2414,82 @@ func (x *ReplicatorStatus) GetDirectoryFeatureLevel() uint32 {
 	return 0
 }
 
+func (x *ReplicatorStatus) GetVolume() *VolumeForecast {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *ReplicatorStatus) GetCap() *RetentionCap {
+	if x != nil {
+		return x.Cap
+	}
+	return nil
+}
+
+// The limits beyond which a replicator drops its oldest operations. The first that is reached applies. Without any, it keeps a quarter of
+// its volume, at most 4 GiB.
+type RetentionCap struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Operations      *uint64                `protobuf:"varint,1,opt,name=operations,proto3,oneof" json:"operations,omitempty"`
+	AgeMilliseconds *uint64                `protobuf:"varint,2,opt,name=age_milliseconds,json=ageMilliseconds,proto3,oneof" json:"age_milliseconds,omitempty"`
+	Bytes           *uint64                `protobuf:"varint,3,opt,name=bytes,proto3,oneof" json:"bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *RetentionCap) Reset() {
+	*x = RetentionCap{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetentionCap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetentionCap) ProtoMessage() {}
+
+func (x *RetentionCap) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetentionCap.ProtoReflect.Descriptor instead.
+func (*RetentionCap) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *RetentionCap) GetOperations() uint64 {
+	if x != nil && x.Operations != nil {
+		return *x.Operations
+	}
+	return 0
+}
+
+func (x *RetentionCap) GetAgeMilliseconds() uint64 {
+	if x != nil && x.AgeMilliseconds != nil {
+		return *x.AgeMilliseconds
+	}
+	return 0
+}
+
+func (x *RetentionCap) GetBytes() uint64 {
+	if x != nil && x.Bytes != nil {
+		return *x.Bytes
+	}
+	return 0
+}
+
 // The committed operations that a replicator has not executed, as its node has observed them.
 type ExecutionBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2312,7 +2506,7 @@ type ExecutionBacklog struct {
 
 func (x *ExecutionBacklog) Reset() {
 	*x = ExecutionBacklog{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[16]
+	mi := &file_raftlog_v1_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2518,7 @@ func (x *ExecutionBacklog) String() string {
 func (*ExecutionBacklog) ProtoMessage() {}
 
 func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[16]
+	mi := &file_raftlog_v1_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2531,7 @@ func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecutionBacklog.ProtoReflect.Descriptor instead.
 func (*ExecutionBacklog) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExecutionBacklog) GetPace() ExecutionPace {
@@ -2373,7 +2567,7 @@ var File_raftlog_v1_status_proto protoreflect.FileDescriptor
 const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x17raftlog/v1/status.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xa3\x13\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\x89\x15\n" +
 	"\n" +
 	"NodeStatus\x12\x1d\n" +
 	"\n" +
@@ -2444,12 +2638,23 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x128\n" +
 	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01\x123\n" +
 	"\ahistory\x186 \x01(\v2\x19.raftlog.v1.HistoryStatusR\ahistory\x12@\n" +
-	"\ffeature_gate\x18F \x01(\v2\x1d.raftlog.v1.FeatureGateStatusR\vfeatureGate\x12+\n" +
-	"\x11rejected_archiver\x18G \x01(\tR\x10rejectedArchiver\x120\n" +
+	"\x0earchiver_calls\x18\xc8\x01 \x03(\v2\x18.raftlog.v1.ArchiverCallR\rarchiverCalls\x120\n" +
 	"\x06expiry\x18< \x01(\v2\x18.raftlog.v1.ExpiryStatusR\x06expiry\x128\n" +
-	"\tschedules\x18P \x01(\v2\x1a.raftlog.v1.ScheduleStatusR\tschedulesB\x0e\n" +
+	"\tschedules\x18P \x01(\v2\x1a.raftlog.v1.ScheduleStatusR\tschedules\x122\n" +
+	"\x06volume\x18Z \x01(\v2\x1a.raftlog.v1.VolumeForecastR\x06volume\x12C\n" +
+	"\x1bleader_contact_milliseconds\x18[ \x01(\x04H\x02R\x19leaderContactMilliseconds\x88\x01\x01\x123\n" +
+	"\x13feature_level_after\x18\\ \x01(\x04H\x03R\x11featureLevelAfter\x88\x01\x01B\x0e\n" +
 	"\f_commit_hashB\x19\n" +
-	"\x17_log_time_offset_micros\"O\n" +
+	"\x17_log_time_offset_microsB\x1e\n" +
+	"\x1c_leader_contact_millisecondsB\x16\n" +
+	"\x14_feature_level_afterJ\x04\bF\x10GJ\x04\bG\x10HR\ffeature_gateR\x11rejected_archiver\"\xcf\x01\n" +
+	"\x0eVolumeForecast\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12!\n" +
+	"\fusable_bytes\x18\x02 \x01(\x04R\vusableBytes\x121\n" +
+	"\x15growth_bytes_per_hour\x18\x03 \x01(\x04R\x12growthBytesPerHour\x12&\n" +
+	"\fseconds_left\x18\x04 \x01(\x04H\x00R\vsecondsLeft\x88\x01\x01\x12\x18\n" +
+	"\afilling\x18\x05 \x01(\bR\afillingB\x0f\n" +
+	"\r_seconds_left\"O\n" +
 	"\x0eScheduleStatus\x12!\n" +
 	"\flate_seconds\x18\x01 \x01(\x04R\vlateSeconds\x12\x1a\n" +
 	"\bobstacle\x18\x02 \x01(\tR\bobstacle\"\xd6\x01\n" +
@@ -2509,10 +2714,11 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x11scrub_time_micros\x18\f \x01(\x04R\x0fscrubTimeMicros\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.raftlog.v1.NotReadyKindR\x04kind\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"[\n" +
-	"\x11FeatureGateStatus\x12!\n" +
-	"\fold_archiver\x18\x01 \x01(\tR\voldArchiver\x12#\n" +
-	"\rwaiting_flags\x18\x02 \x03(\tR\fwaitingFlags\"\xad\x01\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\x7f\n" +
+	"\fArchiverCall\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
+	"\x10age_milliseconds\x18\x03 \x01(\x04R\x0fageMilliseconds\x12*\n" +
+	"\x11feature_level_max\x18\x04 \x01(\rR\x0ffeatureLevelMaxJ\x04\b\x01\x10\x02\"\xad\x01\n" +
 	"\x10FeatureLevelWait\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .raftlog.v1.FeatureLevelWaitKindR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x125\n" +
@@ -2545,7 +2751,7 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x18replicator_feature_level\x18\v \x01(\rR\x16replicatorFeatureLevel\x12\x1d\n" +
 	"\n" +
 	"retain_all\x18\f \x01(\bR\tretainAllB\x16\n" +
-	"\x14_clock_offset_micros\"\xe8\x03\n" +
+	"\x14_clock_offset_micros\"\xc8\x04\n" +
 	"\x10ReplicatorStatus\x12\x1c\n" +
 	"\tconnected\x18\x01 \x01(\bR\tconnected\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -2562,7 +2768,18 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"retain_all\x18\n" +
 	" \x01(\bR\tretainAll\x12*\n" +
 	"\x11feature_level_max\x18\v \x01(\rR\x0ffeatureLevelMax\x126\n" +
-	"\x17directory_feature_level\x18\f \x01(\rR\x15directoryFeatureLevel\"\xdc\x01\n" +
+	"\x17directory_feature_level\x18\f \x01(\rR\x15directoryFeatureLevel\x122\n" +
+	"\x06volume\x18\x14 \x01(\v2\x1a.raftlog.v1.VolumeForecastR\x06volume\x12*\n" +
+	"\x03cap\x18\r \x01(\v2\x18.raftlog.v1.RetentionCapR\x03cap\"\xac\x01\n" +
+	"\fRetentionCap\x12#\n" +
+	"\n" +
+	"operations\x18\x01 \x01(\x04H\x00R\n" +
+	"operations\x88\x01\x01\x12.\n" +
+	"\x10age_milliseconds\x18\x02 \x01(\x04H\x01R\x0fageMilliseconds\x88\x01\x01\x12\x19\n" +
+	"\x05bytes\x18\x03 \x01(\x04H\x02R\x05bytes\x88\x01\x01B\r\n" +
+	"\v_operationsB\x13\n" +
+	"\x11_age_millisecondsB\b\n" +
+	"\x06_bytes\"\xdc\x01\n" +
 	"\x10ExecutionBacklog\x12-\n" +
 	"\x04pace\x18\x01 \x01(\x0e2\x19.raftlog.v1.ExecutionPaceR\x04pace\x12/\n" +
 	"\x13waited_milliseconds\x18\x02 \x01(\x04R\x12waitedMilliseconds\x121\n" +
@@ -2575,14 +2792,13 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x03\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x04\x12\x0f\n" +
 	"\vROLE_LEADER\x10\x05\x12\x10\n" +
-	"\fROLE_LEARNER\x10\x06*\x81\x02\n" +
+	"\fROLE_LEARNER\x10\x06*\x83\x02\n" +
 	"\x12ExpiryObstacleKind\x12$\n" +
 	" EXPIRY_OBSTACLE_KIND_UNSPECIFIED\x10\x00\x12&\n" +
 	"\"EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL\x10\x01\x12'\n" +
-	"#EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE\x10\x02\x12%\n" +
-	"!EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER\x10\x03\x12&\n" +
+	"#EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE\x10\x02\x12&\n" +
 	"\"EXPIRY_OBSTACLE_KIND_NO_REPLICATOR\x10\x04\x12%\n" +
-	"!EXPIRY_OBSTACLE_KIND_RESERVE_USED\x10\x05*\xe8\x01\n" +
+	"!EXPIRY_OBSTACLE_KIND_RESERVE_USED\x10\x05\"\x04\b\x03\x10\x03*!EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER*\xe8\x01\n" +
 	"\x11PrefixExpiryState\x12#\n" +
 	"\x1fPREFIX_EXPIRY_STATE_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dPREFIX_EXPIRY_STATE_ANNOUNCED\x10\x01\x12\x1f\n" +
@@ -2598,7 +2814,7 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x15HISTORY_STATE_COPYING\x10\x04\x12\x1e\n" +
 	"\x1aHISTORY_STATE_COPY_STALLED\x10\x05\x12\x19\n" +
 	"\x15HISTORY_STATE_LACKING\x10\x06\x12\x19\n" +
-	"\x15HISTORY_STATE_DAMAGED\x10\a*\x96\x02\n" +
+	"\x15HISTORY_STATE_DAMAGED\x10\a*\xdf\x02\n" +
 	"\fNotReadyKind\x12\x1e\n" +
 	"\x1aNOT_READY_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17NOT_READY_KIND_STOPPING\x10\x01\x12\x1b\n" +
@@ -2607,7 +2823,9 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x19NOT_READY_KIND_RECOVERING\x10\x04\x12'\n" +
 	"#NOT_READY_KIND_NOT_IN_CONFIGURATION\x10\x05\x12\x1c\n" +
 	"\x18NOT_READY_KIND_NO_LEADER\x10\x06\x12*\n" +
-	"&NOT_READY_KIND_REPLICATOR_DISCONNECTED\x10\a*\xd0\x02\n" +
+	"&NOT_READY_KIND_REPLICATOR_DISCONNECTED\x10\a\x12 \n" +
+	"\x1cNOT_READY_KIND_FEATURE_LEVEL\x10\b\x12%\n" +
+	"!NOT_READY_KIND_REPLICATOR_VERSION\x10\t*\xd0\x02\n" +
 	"\x14FeatureLevelWaitKind\x12'\n" +
 	"#FEATURE_LEVEL_WAIT_KIND_UNSPECIFIED\x10\x00\x12%\n" +
 	"!FEATURE_LEVEL_WAIT_KIND_NO_ANSWER\x10\x01\x12$\n" +
@@ -2637,7 +2855,7 @@ func file_raftlog_v1_status_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_raftlog_v1_status_proto_goTypes = []any{
 	(Role)(0),                 // 0: raftlog.v1.Role
 	(ExpiryObstacleKind)(0),   // 1: raftlog.v1.ExpiryObstacleKind
@@ -2647,57 +2865,62 @@ var file_raftlog_v1_status_proto_goTypes = []any{
 	(FeatureLevelWaitKind)(0), // 5: raftlog.v1.FeatureLevelWaitKind
 	(ExecutionPace)(0),        // 6: raftlog.v1.ExecutionPace
 	(*NodeStatus)(nil),        // 7: raftlog.v1.NodeStatus
-	(*ScheduleStatus)(nil),    // 8: raftlog.v1.ScheduleStatus
-	(*ExpiryStatus)(nil),      // 9: raftlog.v1.ExpiryStatus
-	(*ExpiryObstacle)(nil),    // 10: raftlog.v1.ExpiryObstacle
-	(*PrefixExpiry)(nil),      // 11: raftlog.v1.PrefixExpiry
-	(*ExpiryHold)(nil),        // 12: raftlog.v1.ExpiryHold
-	(*HistoryStatus)(nil),     // 13: raftlog.v1.HistoryStatus
-	(*KeptHistory)(nil),       // 14: raftlog.v1.KeptHistory
-	(*NotReadyReason)(nil),    // 15: raftlog.v1.NotReadyReason
-	(*FeatureGateStatus)(nil), // 16: raftlog.v1.FeatureGateStatus
-	(*FeatureLevelWait)(nil),  // 17: raftlog.v1.FeatureLevelWait
-	(*SnapshotFailure)(nil),   // 18: raftlog.v1.SnapshotFailure
-	(*UnreachableMember)(nil), // 19: raftlog.v1.UnreachableMember
-	(*Leader)(nil),            // 20: raftlog.v1.Leader
-	(*MemberProgress)(nil),    // 21: raftlog.v1.MemberProgress
-	(*ReplicatorStatus)(nil),  // 22: raftlog.v1.ReplicatorStatus
-	(*ExecutionBacklog)(nil),  // 23: raftlog.v1.ExecutionBacklog
-	(*Configuration)(nil),     // 24: raftlog.v1.Configuration
-	(*ExecutorStatus)(nil),    // 25: raftlog.v1.ExecutorStatus
+	(*VolumeForecast)(nil),    // 8: raftlog.v1.VolumeForecast
+	(*ScheduleStatus)(nil),    // 9: raftlog.v1.ScheduleStatus
+	(*ExpiryStatus)(nil),      // 10: raftlog.v1.ExpiryStatus
+	(*ExpiryObstacle)(nil),    // 11: raftlog.v1.ExpiryObstacle
+	(*PrefixExpiry)(nil),      // 12: raftlog.v1.PrefixExpiry
+	(*ExpiryHold)(nil),        // 13: raftlog.v1.ExpiryHold
+	(*HistoryStatus)(nil),     // 14: raftlog.v1.HistoryStatus
+	(*KeptHistory)(nil),       // 15: raftlog.v1.KeptHistory
+	(*NotReadyReason)(nil),    // 16: raftlog.v1.NotReadyReason
+	(*ArchiverCall)(nil),      // 17: raftlog.v1.ArchiverCall
+	(*FeatureLevelWait)(nil),  // 18: raftlog.v1.FeatureLevelWait
+	(*SnapshotFailure)(nil),   // 19: raftlog.v1.SnapshotFailure
+	(*UnreachableMember)(nil), // 20: raftlog.v1.UnreachableMember
+	(*Leader)(nil),            // 21: raftlog.v1.Leader
+	(*MemberProgress)(nil),    // 22: raftlog.v1.MemberProgress
+	(*ReplicatorStatus)(nil),  // 23: raftlog.v1.ReplicatorStatus
+	(*RetentionCap)(nil),      // 24: raftlog.v1.RetentionCap
+	(*ExecutionBacklog)(nil),  // 25: raftlog.v1.ExecutionBacklog
+	(*Configuration)(nil),     // 26: raftlog.v1.Configuration
+	(*ExecutorStatus)(nil),    // 27: raftlog.v1.ExecutorStatus
 }
 var file_raftlog_v1_status_proto_depIdxs = []int32{
 	0,  // 0: raftlog.v1.NodeStatus.role:type_name -> raftlog.v1.Role
-	20, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
-	24, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
-	21, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
-	22, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
-	24, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
-	18, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
-	19, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
-	15, // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
-	17, // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
-	13, // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
-	16, // 11: raftlog.v1.NodeStatus.feature_gate:type_name -> raftlog.v1.FeatureGateStatus
-	9,  // 12: raftlog.v1.NodeStatus.expiry:type_name -> raftlog.v1.ExpiryStatus
-	8,  // 13: raftlog.v1.NodeStatus.schedules:type_name -> raftlog.v1.ScheduleStatus
-	10, // 14: raftlog.v1.ExpiryStatus.obstacle:type_name -> raftlog.v1.ExpiryObstacle
-	11, // 15: raftlog.v1.ExpiryStatus.prefixes:type_name -> raftlog.v1.PrefixExpiry
-	1,  // 16: raftlog.v1.ExpiryObstacle.kind:type_name -> raftlog.v1.ExpiryObstacleKind
-	2,  // 17: raftlog.v1.PrefixExpiry.state:type_name -> raftlog.v1.PrefixExpiryState
-	12, // 18: raftlog.v1.PrefixExpiry.hold:type_name -> raftlog.v1.ExpiryHold
-	3,  // 19: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
-	14, // 20: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
-	4,  // 21: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
-	5,  // 22: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
-	25, // 23: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
-	23, // 24: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
-	6,  // 25: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	21, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
+	26, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
+	22, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
+	23, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
+	26, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
+	19, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
+	20, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
+	16, // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
+	18, // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
+	14, // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
+	17, // 11: raftlog.v1.NodeStatus.archiver_calls:type_name -> raftlog.v1.ArchiverCall
+	10, // 12: raftlog.v1.NodeStatus.expiry:type_name -> raftlog.v1.ExpiryStatus
+	9,  // 13: raftlog.v1.NodeStatus.schedules:type_name -> raftlog.v1.ScheduleStatus
+	8,  // 14: raftlog.v1.NodeStatus.volume:type_name -> raftlog.v1.VolumeForecast
+	11, // 15: raftlog.v1.ExpiryStatus.obstacle:type_name -> raftlog.v1.ExpiryObstacle
+	12, // 16: raftlog.v1.ExpiryStatus.prefixes:type_name -> raftlog.v1.PrefixExpiry
+	1,  // 17: raftlog.v1.ExpiryObstacle.kind:type_name -> raftlog.v1.ExpiryObstacleKind
+	2,  // 18: raftlog.v1.PrefixExpiry.state:type_name -> raftlog.v1.PrefixExpiryState
+	13, // 19: raftlog.v1.PrefixExpiry.hold:type_name -> raftlog.v1.ExpiryHold
+	3,  // 20: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
+	15, // 21: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
+	4,  // 22: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
+	5,  // 23: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
+	27, // 24: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
+	25, // 25: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
+	8,  // 26: raftlog.v1.ReplicatorStatus.volume:type_name -> raftlog.v1.VolumeForecast
+	24, // 27: raftlog.v1.ReplicatorStatus.cap:type_name -> raftlog.v1.RetentionCap
+	6,  // 28: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_status_proto_init() }
@@ -2708,15 +2931,17 @@ func file_raftlog_v1_status_proto_init() {
 	file_raftlog_v1_executor_proto_init()
 	file_raftlog_v1_member_proto_init()
 	file_raftlog_v1_status_proto_msgTypes[0].OneofWrappers = []any{}
-	file_raftlog_v1_status_proto_msgTypes[4].OneofWrappers = []any{}
-	file_raftlog_v1_status_proto_msgTypes[14].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[1].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[5].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[15].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_status_proto_rawDesc), len(file_raftlog_v1_status_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -187,6 +187,7 @@ func (a *applyStream) nextBatch(messages <-chan received) (batch []Operation, en
 				Time:                time.UnixMicro(int64(operation.GetTimeMicros())).UTC(),
 				Submitter:           operation.GetSubmitter(),
 				SubmissionContinues: operation.GetSubmissionContinues(),
+				DerivedID:           operation.GetDerivedId(),
 			})
 		}
 	}
@@ -214,8 +215,8 @@ func (s *service) apply(stream *applyStream, operations []Operation) (outcome ap
 			return applied{count: count, results: results, agenda: s.agenda(stream.version), err: outcome.err}
 		}
 		outcome.err = err
-		var at *OperationError
-		if !errors.As(err, &at) || at.Index <= before+1 || at.Index > position.Index {
+		at, ok := errors.AsType[*OperationError](err)
+		if !ok || at.Index <= before+1 || at.Index > position.Index {
 			return outcome
 		}
 		operations = operations[:at.Index-before-1]

@@ -94,7 +94,7 @@ func checkType(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 	seen[t] = true
 	switch t.Kind() {
 	case reflect.Map:
-		if _, err := json.Marshal(reflect.MakeMap(t).Interface()); err != nil {
+		if !isKey(t.Key()) {
 			return fmt.Errorf("%s has keys of the type %v: use strings or integers", path, t.Key())
 		}
 		return checkType(t.Elem(), path, seen)
@@ -103,8 +103,7 @@ func checkType(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 	case reflect.Interface, reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return fmt.Errorf("%s has a value of the type %v: use a concrete type that JSON has, or json.RawMessage", path, t)
 	case reflect.Struct:
-		for at := range t.NumField() {
-			field := t.Field(at)
+		for field := range t.Fields() {
 			if field.Tag.Get("json") == "-" || field.Name == "_" {
 				continue
 			}
@@ -120,6 +119,12 @@ func checkType(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 		}
 	}
 	return nil
+}
+
+// isKey reports whether JSON has maps with such keys. json.Marshal would only tell once the map has an entry.
+func isKey(t reflect.Type) bool {
+	key := reflect.Zero(t)
+	return t.Kind() == reflect.String || key.CanInt() || key.CanUint() || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
 // convertsItself reports whether a type has its own conversion in both directions.

@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"time"
 )
 
@@ -35,6 +36,16 @@ type Operation struct {
 	Submitter string
 	// SubmissionContinues is set if the next operation was appended together with this one.
 	SubmissionContinues bool
+	// DerivedID is set if a schedule has fired the operation, or if it is an output.
+	DerivedID string
+}
+
+// ID tells the operation from all others. It stays after a restore, also if that makes a schedule fire again.
+func (o Operation) ID() string {
+	if o.DerivedID != "" {
+		return o.DerivedID
+	}
+	return strconv.FormatUint(o.Index, 10) + "-" + strconv.FormatUint(uint64(microsOf(o.Time)), 10)
 }
 
 // IsTick reports whether the leader has appended the operation only to let time pass, see [Waker].

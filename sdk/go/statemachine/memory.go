@@ -78,6 +78,7 @@ func (m *memory[S]) Apply(batch Batch) ([][]byte, error) {
 			m.timers.outputs.remove(operation)
 		} else if !operation.IsTick() {
 			// The result may be a part of the state, which the next operation changes.
+			m.timers.beginOperation(operation)
 			results[at] = bytes.Clone(m.state.Apply(operation, &m.timers))
 		}
 	}
@@ -103,7 +104,14 @@ func (m *memory[S]) QueuedOutput(number uint64) (*Output, error) {
 	if number <= outputs.Appended || number > outputs.last() {
 		return nil, nil
 	}
-	return outputs.Queue[number-outputs.Appended-1], nil
+	return &outputs.Queue[number-outputs.Appended-1].Output, nil
+}
+
+func (m *memory[S]) OutputCause(number uint64) (string, error) {
+	if output, err := m.QueuedOutput(number); output == nil {
+		return "", err
+	}
+	return m.timers.outputs.Queue[number-m.timers.outputs.Appended-1].Cause, nil
 }
 
 func (m *memory[S]) Query(query []byte) ([]byte, error) {
@@ -179,7 +187,7 @@ func (m *memory[S]) Restore(position Position, r io.Reader) error {
 	m.position = position
 	m.timers = Timers{canFire: m.timers.canFire}
 	for _, timer := range snapshot.Timers {
-		m.timers.set(timer.Key, timer.AtMicros)
+		m.timers.set(timer.Key, timer.AtMicros, timer.Origin)
 	}
 	m.timers.outputs = outputs.restored()
 	return nil

@@ -132,6 +132,7 @@ func TestStateThatASnapshotWouldLoseIsRefused(t *testing.T) {
 		Big   *big.Int
 		Raw   json.RawMessage
 		Next  map[int][]*fit
+		Keys  map[uint8]map[time.Time]int
 		cache func() `json:"-"`
 	}
 	must(InMemory(&holder[fit]{fit{cache: nil}}).Position())

@@ -59,6 +59,13 @@ type OutputComparer interface {
 	DifferingOutput() uint64
 }
 
+// An OutputExplainer is an [Emitter] whose outputs keep their IDs if a restored cluster appends them again.
+type OutputExplainer interface {
+	// OutputCause returns what has caused the queued output with this number, such as [Operation.ID] or the key and deadline of a timer,
+	// and a count. No other output with the same content may have this cause.
+	OutputCause(number uint64) (string, error)
+}
+
 // Errors of [Timers.Emit].
 var (
 	ErrInvalidOutput = errors.New("the output is invalid")
@@ -77,7 +84,8 @@ func (t *Timers) Emit(subject string, data []byte, headers map[string]string) er
 	if t.outputs.bytes+output.size() > queueBytesMax {
 		return ErrOutputsFull
 	}
-	t.outputs.push(output)
+	t.outputs.push(&queuedOutput{*output, t.cause + "#" + strconv.Itoa(t.emitted)})
+	t.emitted++
 	return nil
 }
 
@@ -124,11 +132,17 @@ func (o *Output) message() *raftlogv1.StateMachineOutput {
 	return message
 }
 
+type queuedOutput struct {
+	Output
+	// Cause is empty in the snapshots of earlier versions.
+	Cause string `json:"cause,omitempty"`
+}
+
 // An outputQueue has the outputs that the state has not seen in the log yet. Its JSON is the same in the SDKs of all languages.
 type outputQueue struct {
 	// Appended is the number of outputs that have left the queue. Its head has the next number.
-	Appended uint64    `json:"appended"`
-	Queue    []*Output `json:"queue"`
+	Appended uint64          `json:"appended"`
+	Queue    []*queuedOutput `json:"queue"`
 	// bytes is the size of Queue.
 	bytes int
 	// Passed is the number of outputs at the front of Queue that the log has passed over.
@@ -139,14 +153,14 @@ type outputQueue struct {
 
 func (q *outputQueue) last() uint64 { return q.Appended + uint64(len(q.Queue)) }
 
-func (q *outputQueue) push(output *Output) {
+func (q *outputQueue) push(output *queuedOutput) {
 	q.Queue = append(q.Queue, output)
 	q.bytes += output.size()
 }
 
 // saved returns a copy for a snapshot.
 func (q *outputQueue) saved() *outputQueue {
-	saved := &outputQueue{Appended: q.Appended, Queue: append([]*Output{}, q.Queue...), Passed: q.Passed}
+	saved := &outputQueue{Appended: q.Appended, Queue: append([]*queuedOutput{}, q.Queue...), Passed: q.Passed}
 	if q.Passed > 0 {
 		saved.DifferingIndex = q.DifferingIndex
 	}
@@ -205,9 +219,9 @@ func (q *outputQueue) counterpart(logged Operation) int {
 	if len(searched) == 0 {
 		return 0
 	}
-	at := slices.IndexFunc(searched, func(o *Output) bool { return o.equals(logged) })
+	at := slices.IndexFunc(searched, func(o *queuedOutput) bool { return o.equals(logged) })
 	if at < 0 {
-		at = slices.IndexFunc(searched, func(o *Output) bool { return o.Subject == logged.Subject })
+		at = slices.IndexFunc(searched, func(o *queuedOutput) bool { return o.Subject == logged.Subject })
 	}
 	return q.Passed + max(at, 0)
 }
@@ -237,7 +251,15 @@ func (s *service) Outputs(_ context.Context, request *raftlogv1.StateMachineOutp
 			break
 		}
 		size += output.size()
-		response.Outputs = append(response.Outputs, output.message())
+		message := output.message()
+		if explainer, ok := s.machine.(OutputExplainer); ok {
+			cause, err := explainer.OutputCause(number)
+			if err != nil {
+				return nil, failed(err)
+			}
+			message.Cause = validKey(cause)
+		}
+		response.Outputs = append(response.Outputs, message)
 	}
 	return response, nil
 }

@@ -50,7 +50,7 @@ func TestOutputStaysInStateAndSnapshotsUntilTheLogHasIt(t *testing.T) {
 		t.Fatal(first.(Emitter).LastOutput(), err)
 	}
 	const expected = `{"state":{"operations":2},"timers":[],` +
-		`"outputs":{"appended":1,"queue":[{"subject":"fired","headers":{"type":"t"},"data":"YQ=="}]}}`
+		`"outputs":{"appended":1,"queue":[{"subject":"fired","headers":{"type":"t"},"data":"YQ==","cause":"a@3#0"}]}}`
 	if err := write(&snapshot); err != nil || snapshot.String() != expected {
 		t.Fatal(snapshot.String(), err)
 	}
@@ -59,8 +59,21 @@ func TestOutputStaysInStateAndSnapshotsUntilTheLogHasIt(t *testing.T) {
 	}
 	for after, count := range map[uint64]int{0: 0, 1: 1, 2: 0, math.MaxUint64: 0} {
 		response, err := (&service{machine: second}).Outputs(t.Context(), &raftlogv1.StateMachineOutputsRequest{After: after})
-		if err != nil || len(response.GetOutputs()) != count {
+		if err != nil || len(response.GetOutputs()) != count || (count > 0 && response.GetOutputs()[0].GetCause() != "a@3#0") {
 			t.Error(after, response, err)
+		}
+	}
+}
+
+func TestTimerOfAScheduleThatFiresAgainAtAnotherTimeHasTheSameCause(t *testing.T) {
+	for _, micros := range []int64{1, 50} {
+		machine := InMemory(alarmClock{})
+		fired := Operation{Data: []byte("emits"), Time: time.UnixMicro(micros), DerivedID: "a"}
+		if _, err := machine.Apply(Batch{Operations: []Operation{fired, {Subject: "$tick", Time: time.UnixMicro(99)}}}); err != nil {
+			t.Fatal(err)
+		}
+		if cause, err := machine.(OutputExplainer).OutputCause(1); cause != "emits@af63dc4c8601ec8c#0" {
+			t.Error(cause, err)
 		}
 	}
 }
@@ -115,7 +128,7 @@ func TestInvalidOutputOfAnEmitterCanBeSentAndStaysInvalid(t *testing.T) {
 		{Data: make([]byte, 9<<20)},
 	} {
 		machine := &memory[alarmClock]{}
-		machine.timers.outputs.push(output)
+		machine.timers.outputs.push(&queuedOutput{Output: *output})
 		response := must((&service{machine: machine}).Outputs(t.Context(), &raftlogv1.StateMachineOutputsRequest{}))
 		encoded, err := proto.Marshal(response)
 		sent := response.GetOutputs()[0]

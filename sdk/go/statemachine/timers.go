@@ -3,6 +3,9 @@ package statemachine
 import (
 	"cmp"
 	"container/heap"
+	"encoding/hex"
+	"hash/fnv"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -20,12 +23,20 @@ type Timers struct {
 	byKey   map[string]*timer
 	queue   timerQueue
 	outputs outputQueue
+	// cause is the operation or timer that is being handled, in the same form as in the SDKs for Rust and Python.
+	cause string
+	// mayRecur is set if a restored cluster may handle it again, at another time.
+	mayRecur bool
+	// emitted is the number of its outputs.
+	emitted int
 }
 
 type timer struct {
 	Key string `json:"key"`
 	// AtMicros is the deadline in Unix time, and never 0.
 	AtMicros uint64 `json:"at_micros"`
+	// Origin is a hash of the cause that has set the timer, if that may recur, because the deadline then differs.
+	Origin string `json:"origin,omitempty"`
 	// place is the index in the queue.
 	place int
 }
@@ -44,7 +55,13 @@ func (t *Timers) SetAt(key string, at time.Time) {
 	if !t.canFire {
 		panic("statemachine: a state that sets timers needs the method Fire(key string, timers *Timers)")
 	}
-	t.set(validKey(key), max(uint64(microsOf(at)), uint64(microsOf(t.now))+1))
+	var origin string
+	if t.mayRecur {
+		hash := fnv.New64a()
+		hash.Write([]byte(t.cause))
+		origin = hex.EncodeToString(hash.Sum(nil))
+	}
+	t.set(validKey(key), max(uint64(microsOf(at)), uint64(microsOf(t.now))+1), origin)
 }
 
 // Cancel removes the timer with this key, if there is one.
@@ -58,16 +75,17 @@ func (t *Timers) Cancel(key string) {
 // validKey returns the key as a snapshot would restore it.
 func validKey(key string) string { return strings.ToValidUTF8(key, "\ufffd") }
 
-func (t *Timers) set(key string, atMicros uint64) {
+func (t *Timers) set(key string, atMicros uint64, origin string) {
 	if found := t.byKey[key]; found != nil {
 		found.AtMicros = atMicros
+		found.Origin = origin
 		heap.Fix(&t.queue, found.place)
 		return
 	}
 	if t.byKey == nil {
 		t.byKey = map[string]*timer{}
 	}
-	t.byKey[key] = &timer{Key: key, AtMicros: atMicros}
+	t.byKey[key] = &timer{Key: key, AtMicros: atMicros, Origin: origin}
 	heap.Push(&t.queue, t.byKey[key])
 }
 
@@ -77,8 +95,19 @@ func (t *Timers) takeDue() (key string, isDue bool) {
 		return "", false
 	}
 	key = t.queue[0].Key
+	// New deadlines are in the future, so a key fires only once with each.
+	t.cause = key + "@" + cmp.Or(t.queue[0].Origin, strconv.FormatUint(t.queue[0].AtMicros, 10))
+	t.mayRecur = true
+	t.emitted = 0
 	t.Cancel(key)
 	return key, true
+}
+
+// beginOperation makes the operation the cause of the next outputs and timers.
+func (t *Timers) beginOperation(operation Operation) {
+	t.cause = operation.ID()
+	t.mayRecur = operation.DerivedID != ""
+	t.emitted = 0
 }
 
 func firingOrder(a, b *timer) int {

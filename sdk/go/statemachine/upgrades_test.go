@@ -29,7 +29,7 @@ func TestUpgradeCasesOfAllSDKs(t *testing.T) {
 		var queue outputQueue
 		for _, text := range it.Emitted {
 			subject, data, _ := strings.Cut(text, "=")
-			queue.push(&Output{Subject: subject, Data: []byte(data)})
+			queue.push(&queuedOutput{Subject: subject, Data: []byte(data)})
 		}
 		for at, text := range it.Logged {
 			subject, data, _ := strings.Cut(text, "=")

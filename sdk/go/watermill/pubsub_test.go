@@ -3,6 +3,7 @@
 package watermill
 
 import (
+	"context"
 	"flag"
 	"os"
 	"os/signal"
@@ -24,7 +25,6 @@ var reconnect = flag.Bool("reconnect", false, "also run TestReconnect, which kil
 
 func TestPubSub(t *testing.T) {
 	cluster := testcluster.New(t, 3)
-	cluster.ReplicatorFlags = []string{"--executor=none"}
 	cluster.StartAll()
 	client, err := raftlog.New(strings.Join(cluster.Addresses, ","), raftlog.WithTimeout(testcluster.Patience))
 	if err != nil {
@@ -35,6 +35,8 @@ func TestPubSub(t *testing.T) {
 		// The suite calls Nack 300 times in a row. After a kill, the answer to a pull may be lost.
 		settings := raftlog.ConsumerSettings{BackoffMax: time.Millisecond, LeaseTimeout: 10 * time.Second}
 		subscriber := &Subscriber{Client: client, ConsumerGroup: group, Settings: settings}
+		// It also leaves messages without an answer, for which each Close would wait.
+		subscriber.Options = []raftlog.ConsumeOption{raftlog.WithDrain(time.Second)}
 		t.Cleanup(func() { subscriber.Close() })
 		return &Publisher{Client: client}, subscriber
 	}
@@ -51,6 +53,32 @@ func TestPubSub(t *testing.T) {
 			func(t *testing.T) (message.Publisher, message.Subscriber) {
 				return inGroup(t, "new"+strconv.FormatInt(groups.Add(1), 10))
 			})
+	})
+
+	t.Run("AnAckAfterTheCancellationCountsOnlyWithMarkDone", func(t *testing.T) {
+		publisher := &Publisher{Client: client}
+		if err := publisher.Publish("late", message.NewMessage("1", nil), message.NewMessage("2", nil)); err != nil {
+			t.Fatal(err)
+		}
+		for round, want := range []string{"1", "1", "2"} {
+			subscriber := &Subscriber{Client: client, ConsumerGroup: "late", Options: []raftlog.ConsumeOption{raftlog.WithDrain(0)}}
+			ctx, stop := context.WithCancel(t.Context())
+			messages, err := subscriber.Subscribe(ctx, "late")
+			if err != nil {
+				t.Fatal(err)
+			}
+			m := <-messages
+			if m.UUID != want {
+				t.Errorf("round %d has got %s, want %s", round, m.UUID, want)
+			}
+			if round == 1 {
+				MarkDone(m)
+			}
+			stop()
+			<-m.Context().Done()
+			m.Ack()
+			subscriber.Close()
+		}
 	})
 
 	t.Run("AKeyHoldsUpNoOther", func(t *testing.T) {
@@ -74,7 +102,10 @@ func TestPubSub(t *testing.T) {
 			first, second = second, first
 		}
 		first.Ack()
-		for uuid, got := range map[string]*message.Message{"a1": first, "b1": second, "a2": <-messages} {
+		third := <-messages
+		second.Ack()
+		third.Ack()
+		for uuid, got := range map[string]*message.Message{"a1": first, "b1": second, "a2": third} {
 			if !got.Equals(sent[uuid]) {
 				t.Errorf("got %s with %v and %q, want %s", got.UUID, got.Metadata, got.Payload, uuid)
 			}

@@ -9,11 +9,15 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	raftlog "raftlog.io/sdk/go"
 )
+
+// cancelledWait is the time that a cancelled message gets for its Ack or Nack. The application may have dropped it.
+const cancelledWait = time.Second
 
 var (
 	errNacked = errors.New("the handler has called Nack")
@@ -28,7 +32,7 @@ type Subscriber struct {
 	ConsumerGroup string
 	// Settings apply to the consumer of each topic, except Subjects and Prefixes. Start defaults to the first message that is kept.
 	Settings raftlog.ConsumerSettings
-	// Options apply to each subscription. With [raftlog.WithDrain], the end of a subscription waits for the messages that were received.
+	// Options apply to each subscription. Its end waits for the messages that were received: 10 seconds, or the time of [raftlog.WithDrain].
 	Options []raftlog.ConsumeOption
 
 	mu            sync.Mutex
@@ -113,8 +117,8 @@ func pass(subscription, ctx context.Context, delivery raftlog.Delivery, messages
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	postponing := &postponingState{postponements: delivery.Postponements}
-	m.SetContext(context.WithValue(ctx, postponingKey{}, postponing))
+	state := &handlingState{delivery: delivery}
+	m.SetContext(context.WithValue(ctx, handlingKey{}, state))
 	select {
 	case messages <- m:
 	case <-ctx.Done():
@@ -122,18 +126,29 @@ func pass(subscription, ctx context.Context, delivery raftlog.Delivery, messages
 	case <-subscription.Done():
 		return subscription.Err()
 	}
+	if !awaitAnswer(m, ctx.Done()) {
+		late, stop := context.WithTimeout(context.Background(), cancelledWait)
+		defer stop()
+		awaitAnswer(m, late.Done())
+	}
+	select {
+	case <-m.Acked():
+		// A router also calls Ack for a handler that has given up with nil. The worker does not count that after a cancellation.
+		return nil
+	default:
+		return state.nackError()
+	}
+}
+
+// awaitAnswer reports whether Ack or Nack comes before the end.
+func awaitAnswer(m *message.Message, end <-chan struct{}) bool {
 	select {
 	case <-m.Acked():
 	case <-m.Nacked():
-	case <-ctx.Done():
+	case <-end:
+		return false
 	}
-	// An Ack counts even if the context has ended too.
-	select {
-	case <-m.Acked():
-		return nil
-	default:
-		return postponing.nackError()
-	}
+	return true
 }
 
 // Close ends all subscriptions, and waits until they have released the messages without an Ack.

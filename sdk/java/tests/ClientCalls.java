@@ -68,7 +68,9 @@ record ClientCalls(RaftlogClient client, DriverCall call) {
       for (Batch batch : watch.batches()) {
         batches.add(describeAll(batch.operations()));
         if (batches.stream().mapToInt(List::size).sum() >= call.count) {
-          return Map.of("batches", batches, "resume_token", batch.resumeToken());
+          long through = batch.searchedThrough();
+          return Map.of(
+              "batches", batches, "resume_token", batch.resumeToken(), "through", through);
         }
       }
       return TIMED_OUT;

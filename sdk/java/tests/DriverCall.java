@@ -42,6 +42,7 @@ final class DriverCall {
   Long attemptTimeoutMs;
   Double delayMs;
   long drainMs;
+  boolean defaultDrain;
   Integer maxLeases;
   String maxRate;
 

@@ -11,6 +11,7 @@ import io.raftlog.RaftlogException;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
@@ -30,25 +31,30 @@ record ScenarioDriver(RaftlogClient client, WorkerCalls workers) {
 
   public static void main(String[] arguments) throws Exception {
     // An exception that escapes from any thread, also from one of the SDK, fails the test.
-    Thread.setDefaultUncaughtExceptionHandler(
-        (thread, error) -> {
-          error.printStackTrace();
-          Runtime.getRuntime().halt(1);
-        });
+    Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
+      error.printStackTrace();
+      Runtime.getRuntime().halt(1);
+    });
     String addresses = arguments[arguments.length - 1];
     Optional<Executor> virtual =
-        arguments[0].equals("--virtual") ? Optional.of(virtualThreads()) : Optional.empty();
+        arguments[0].equals("--virtual")
+            ? Optional.of(Executors.newVirtualThreadPerTaskExecutor())
+            : Optional.empty();
     Executor callers = virtual.orElseGet(Executors::newCachedThreadPool);
-    var client = RaftlogClient.builder(addresses).logger(new RecordingLogger()).build();
+    var client = builder(addresses).logger(new RecordingLogger()).build();
     var driver = new ScenarioDriver(client, new WorkerCalls(addresses, virtual));
     var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     input.lines().forEach(line -> callers.execute(() -> driver.respond(line)));
     System.exit(0);
   }
 
-  /** Uses reflection, because the driver is compiled for JDK 17. */
-  private static Executor virtualThreads() throws ReflectiveOperationException {
-    return (Executor) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+  static RaftlogClient.Builder builder(String addresses) {
+    RaftlogClient.Builder builder = RaftlogClient.builder(addresses);
+    Optional.ofNullable(System.getenv("DRIVER_CA_FILE")).map(Path::of).ifPresent(builder::caFile);
+    Optional.ofNullable(System.getenv("DRIVER_TOKEN_FILE"))
+        .map(Path::of)
+        .ifPresent(builder::tokenFile);
+    return builder;
   }
 
   private void respond(String line) {

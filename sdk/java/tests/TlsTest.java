@@ -78,6 +78,16 @@ class TlsTest {
   }
 
   @Test
+  void presentsACertificateThatABundleOfCasFollows() throws IOException {
+    String bundle = read("peer-ca.crt") + read("client-ca.crt") + read("client-ca.crt");
+    Path certificate = install("crt", read("client-shop.crt") + bundle, UTF_8);
+    try (var client =
+        builder.clientCertificate(certificate, FILES.resolve("client-shop.key")).build()) {
+      assertEquals("cn:shop", submitter(client));
+    }
+  }
+
+  @Test
   void watchesWithATokenFromASupplier() throws IOException {
     String token = read("checkout");
     try (var client = builder.token(() -> token).build();
@@ -98,9 +108,10 @@ class TlsTest {
   @Test
   void sendsNothingToAServerOfAnotherCa() {
     builder.caFile(FILES.resolve("client-ca.crt")).tokenFile(FILES.resolve("checkout"));
-    try (var client = builder.timeout(Duration.ofSeconds(2)).build()) {
+    try (var client = builder.build()) {
       var error = assertThrows(AppendException.class, () -> client.append(PAID));
       assertEquals(AppendException.Outcome.NOT_APPENDED, error.outcome(), error.getMessage());
+      assertTrue(error.getMessage().contains("not trusted here"), error.getMessage());
     }
   }
 

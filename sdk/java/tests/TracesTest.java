@@ -1,5 +1,4 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import io.opentelemetry.api.trace.Span;
 import io.opentelemetry.api.trace.SpanContext;
@@ -37,7 +36,6 @@ import org.junit.jupiter.api.extension.RegisterExtension;
  * depend on its format.
  */
 class TracesTest {
-  private static final boolean IS_VERSION_0_3 = System.getenv("RAFT_TEST_LEVEL_4") != null;
   private static final Tracer TRACER =
       SdkTracerProvider.builder()
           .addSpanProcessor(SimpleSpanProcessor.create(SpanExporter.composite()))
@@ -64,7 +62,6 @@ class TracesTest {
 
   @Test
   void anAppendStoresWhatFits() {
-    assumeFalse(IS_VERSION_0_3);
     try (var scope = INCOMING.makeCurrent()) {
       assertAdds("room", Map.of("type", "paid"), CONTEXT);
       assertAdds("own", Map.of("traceparent", "mine"), Map.of());
@@ -84,12 +81,11 @@ class TracesTest {
         client.append(append);
       }
     }
-    assertEquals(List.of(IS_VERSION_0_3 ? Map.of() : CONTEXT), stored("key"));
+    assertEquals(List.of(CONTEXT), stored("key"));
   }
 
   @Test
   void eachHandlerContinuesTheTraceOfItsOperation() throws InterruptedException {
-    assumeFalse(IS_VERSION_0_3);
     try (var scope = INCOMING.makeCurrent()) {
       client.append(NewOperation.of("in", "traced"));
     }

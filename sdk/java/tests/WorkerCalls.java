@@ -3,7 +3,6 @@ import io.raftlog.ConsumerStart;
 import io.raftlog.Delivery;
 import io.raftlog.ParkException;
 import io.raftlog.PostponeException;
-import io.raftlog.RaftlogClient;
 import io.raftlog.RetryAfterException;
 import io.raftlog.Worker;
 import java.io.IOException;
@@ -46,9 +45,12 @@ final class WorkerCalls {
     var logger = new RecordingLogger();
     String address = Objects.toString(call.address, addresses);
     try (var client =
-        RaftlogClient.builder(address).timeout(CLIENT_TIMEOUT).logger(logger).build()) {
+        ScenarioDriver.builder(address).timeout(CLIENT_TIMEOUT).logger(logger).build()) {
       var builder = client.worker(call.name, settings(call), delivery -> handle(call, delivery));
-      builder.concurrency(call.concurrency).drain(Duration.ofMillis(call.drainMs));
+      builder.concurrency(call.concurrency);
+      if (!call.defaultDrain) {
+        builder.drain(Duration.ofMillis(call.drainMs));
+      }
       executor.ifPresent(builder::executor);
       Worker worker = builder.start();
       stop.thenRun(worker::stop);
@@ -96,13 +98,16 @@ final class WorkerCalls {
   }
 
   private void handle(DriverCall call, Delivery delivery) throws Exception {
+    if (delivery.operation().text().equals("marked")) {
+      delivery.markDone();
+    }
     RunningHandler handler = announce(call, delivery);
     if (delivery.operation().text().equals("block")) {
-      Thread.sleep(BLOCK_TIME.toMillis());
+      Thread.sleep(BLOCK_TIME);
       return;
     }
     try {
-      endWith(handler.outcome().get());
+      endWith(handler.outcome().get(), delivery);
     } catch (InterruptedException interrupt) {
       if (delivery.isCancelled()) {
         handler.cancelled().countDown();
@@ -110,7 +115,7 @@ final class WorkerCalls {
       if (!call.stubborn) {
         throw interrupt;
       }
-      endWith(handler.outcome().join());
+      endWith(handler.outcome().join(), delivery);
     }
   }
 
@@ -128,9 +133,10 @@ final class WorkerCalls {
     return handler;
   }
 
-  private static void endWith(String outcome) throws IOException {
+  private static void endWith(String outcome, Delivery delivery) throws IOException {
     switch (outcome.split("\\s", 2)[0]) {
       case "ack" -> {}
+      case "done" -> delivery.markDone();
       case "park" -> throw new ParkException(outcome);
       case "delay" -> throw new RetryAfterException(Duration.ofDays(1), outcome);
       case "postpone" -> throw new PostponeException(Duration.ofDays(2));

@@ -16,7 +16,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import wait as wait_for_futures
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any, cast
 
 import raftlog
@@ -26,8 +26,11 @@ Json = dict[str, Any]
 # How long the handler of an operation with the data "block" takes.
 BLOCK_TIME = 0.3
 WARNINGS_MAX = 1000
-EPOCH = datetime.fromtimestamp(0, timezone.utc)
+EPOCH = datetime.fromtimestamp(0, UTC)
 MILLISECOND = timedelta(milliseconds=1)
+CA_FILE = os.environ.get("DRIVER_CA_FILE")
+TOKEN_FILE = os.environ.get("DRIVER_TOKEN_FILE")
+CREDENTIALS = raftlog.Credentials(ca_file=CA_FILE, token_file=TOKEN_FILE) if CA_FILE or TOKEN_FILE else None
 
 
 class OnThreads:
@@ -47,7 +50,7 @@ class Threads:
     """Looks like `AsyncClient`, and makes each call of a `Client` on a thread."""
 
     def __init__(self, addresses: str) -> None:
-        self._client = raftlog.Client(addresses)
+        self._client = raftlog.Client(addresses, credentials=CREDENTIALS)
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(512))
 
     def __getattr__(self, method: str) -> Any:
@@ -163,7 +166,7 @@ async def batches(client: raftlog.AsyncClient, call: Json, timeout: float) -> Js
             batch = await anext(arriving)
             taken.append(list(map(view, batch.operations)))
             if sum(map(len, taken)) >= call["count"]:
-                return {"batches": taken, "resume_token": batch.resume_token}
+                return {"batches": taken, "resume_token": batch.resume_token, "through": batch.searched_through}
 
 
 async def pause(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
@@ -215,6 +218,8 @@ class Workers:
             if delivery.operation.data == b"block":
                 time.sleep(BLOCK_TIME)  # noqa: ASYNC251
                 return
+            if delivery.operation.data == b"marked":
+                delivery.mark_done()
             while call.get("stubborn") and not outcome.done():
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.wait([outcome])
@@ -225,7 +230,9 @@ class Workers:
                 "postpone": raftlog.PostponeError(2 * 86_400),
                 "yield": raftlog.PostponeError(0.001),
             }
-            if said != "ack":
+            if said == "done":
+                delivery.mark_done()
+            elif said != "ack":
                 raise errors.get(said.split()[0], RuntimeError(said))
 
         def handle_on_thread(delivery: raftlog.Delivery) -> None:
@@ -248,16 +255,18 @@ class Workers:
             max_leases=call.get("max_leases"),
             max_rate=call.get("max_rate"),
         )
-        named = {"concurrency": call["concurrency"], "stop": stop, "drain": call.get("drain_ms", 0) / 1000}
+        named = {"concurrency": call["concurrency"], "stop": stop}
+        if not call.get("default_drain"):
+            named["drain"] = call.get("drain_ms", 0) / 1000
         address = call.get("address", sys.argv[-1])
         warnings = logging.handlers.BufferingHandler(WARNINGS_MAX)
         logger = logging.Logger("worker")
         logger.addHandler(warnings)
         if "--blocking" in sys.argv:
-            with raftlog.Client(address, timeout=2, logger=logger) as blocking:
+            with raftlog.Client(address, credentials=CREDENTIALS, timeout=2, logger=logger) as blocking:
                 await asyncio.to_thread(blocking.consume, call["name"], settings, handle_on_thread, **named)
         else:
-            async with raftlog.AsyncClient(address, timeout=2, logger=logger) as client:
+            async with raftlog.AsyncClient(address, credentials=CREDENTIALS, timeout=2, logger=logger) as client:
                 await client.consume(call["name"], settings, handle, **named)
         return {"warnings": [record.getMessage() for record in warnings.buffer]}
 
@@ -300,7 +309,7 @@ async def answer(client: raftlog.AsyncClient, call: Json) -> None:
         outcome = await make(client, call, call["timeout_ms"] / 1000)
     except raftlog.Error as error:
         outcome = failure(error)
-    except asyncio.TimeoutError:
+    except TimeoutError:
         outcome = {"error": "TIMED_OUT"}
     print(json.dumps({"id": call.get("id", 0), **outcome}), flush=True)
 
@@ -317,7 +326,9 @@ async def lines() -> AsyncIterator[bytes]:
 
 async def main(addresses: str) -> None:
     client = (
-        cast(raftlog.AsyncClient, Threads(addresses)) if "--blocking" in sys.argv else raftlog.AsyncClient(addresses)
+        cast(raftlog.AsyncClient, Threads(addresses))
+        if "--blocking" in sys.argv
+        else raftlog.AsyncClient(addresses, credentials=CREDENTIALS)
     )
     try:
         calls: set[asyncio.Task[None]] = set()

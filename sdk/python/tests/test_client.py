@@ -14,9 +14,8 @@ import grpc
 import raftlog
 from raftlog import _append, _process
 from raftlog._batches import Queue, Sender
-from raftlog._channel import GRPC_VERSION
 from raftlog._cluster import Cluster, parse_addresses
-from raftlog._plain_channel import PAUSE_MIN, PlainChannel
+from raftlog._plain_channel import PlainChannel
 from raftlog._retry import Failure, Kind
 from raftlog.v1 import consumers_pb2 as consumers
 from raftlog.v1 import operation_log_pb2 as log
@@ -208,21 +207,16 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
             await asyncio.to_thread(client.append, "sent", timeout=60)
         self.assertEqual(self.node.sent(), [b"sent"])
 
-    async def test_idle_channel_notices_its_end_and_only_old_grpcio_blocks_for_that(self) -> None:
+    async def test_idle_channel_notices_its_end_without_a_call(self) -> None:
         loop = asyncio.get_running_loop()
         channel = PlainChannel(loop, self.address, None, ())
         self.addCleanup(channel.close_now)
         await channel.call("/raftlog.v1.Operations/OpenSession", b"", (), 60)
         self.assertTrue(channel.is_ready())
-        plain: Any = channel._channel
-        with mock.patch.object(plain, "_channel", wraps=plain._channel) as core:
-            await self.server.stop(None)
-            deadline = loop.time() + 60
-            await asyncio.sleep(2 * PAUSE_MIN)
-            while channel.is_ready():
-                self.assertLess(loop.time(), deadline)
-                await asyncio.sleep(PAUSE_MIN)
-        self.assertEqual(core.watch_connectivity_state.called, GRPC_VERSION < (1, 80))
+        await self.server.stop(None)
+        async with asyncio.timeout(60):
+            while channel.is_ready():  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
 
     async def test_invalid_calls_send_nothing(self) -> None:
         new = raftlog.NewOperation
@@ -305,8 +299,8 @@ class ValueTests(unittest.TestCase):
             raftlog.Client("127.0.0.1:1", credentials=raftlog.Credentials(token_file="missing-token"))
 
     def test_addresses(self) -> None:
-        self.assertEqual(parse_addresses("a:1..2, [::1]:3,a:1"), (["a:1", "a:2", "[::1]:3"], False))
-        self.assertEqual(parse_addresses(["https://a:1/"]), (["a:1"], True))
+        self.assertEqual(parse_addresses("a:1..2, [::1]:3,a:1"), (["a:1", "a:2", "[::1]:3"], set()))
+        self.assertEqual(parse_addresses(["https://a:1/"]), (["a:1"], {"https://"}))
         for invalid in ["", "a", "a:0", "a:65536", "a:2..1", "a:1..300", "::1:5", "https://me:secret@a:1"]:
             with self.assertRaises(ValueError, msg=invalid) as raised:
                 raftlog.Client(invalid)

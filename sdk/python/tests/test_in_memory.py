@@ -97,6 +97,16 @@ class InMemoryTests(unittest.TestCase):
         with self.assertRaisesRegex(RuntimeError, "operation 1 raised"):
             apply(Adapter(Alarms([])), 1, "raise")
 
+    def test_timer_of_a_schedule_that_fires_again_at_another_time_has_the_same_cause(self) -> None:
+        for time in (1, 50):
+            first = Adapter(Alarms([]))
+            fired = raftlog.Operation(1, 1, b"set emits 1", "", {}, time, "", False, derived_id="a")
+            first.apply([fired], raftlog.Position(1, 7))
+            second = Adapter(Alarms([]))
+            second.restore(io.BytesIO(first.snapshot()), first.position())
+            apply(second, 99, "set other 1")
+            self.assertEqual(second.output_cause(1), "emits@af63dc4c8601ec8c#0")
+
     def test_output_stays_in_state_and_snapshots_until_the_log_has_it(self) -> None:
         alarms = Alarms([])
         machine = Adapter(alarms)
@@ -105,7 +115,9 @@ class InMemoryTests(unittest.TestCase):
         apply(machine, 2, "set emits 1")
         self.assertEqual(apply(machine, 3, "output"), b"")
         snapshot = machine.snapshot()
-        outputs = b'{"appended":1,"queue":[{"subject":"fired","headers":{"type":"t"},"data":"YQ=="}]}'
+        outputs = b'{"appended":1,"queue":[{"subject":"fired","headers":{"type":"t"},"data":"YQ==","cause":"%b"}]}'
+        outputs %= machine.output_cause(2).encode()
+        self.assertRegex(machine.output_cause(2), r"^emits@\d+#0$")
         self.assertEqual(snapshot, b'{"state":["emits","emits"],"timers":[],"outputs":%b}' % outputs)
         for old, bad in [(b"YQ==", b"?"), (b'"appended":1', b'"appended":-1'), (b'"fired"', b"1"), (outputs, b"null")]:
             with self.assertRaises(raftlog.InvalidSnapshotError, msg=bad):

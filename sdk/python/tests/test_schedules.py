@@ -2,7 +2,7 @@
 
 import math
 import unittest
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
 
 import raftlog
@@ -23,7 +23,7 @@ class ScheduleTimeTests(unittest.TestCase):
     def test_unclear_times_are_rejected(self) -> None:
         cases: list[tuple[dict[str, Any], str]] = [
             ({}, "exactly one"),
-            ({"after": 0, "at": datetime.now(timezone.utc)}, "exactly one"),
+            ({"after": 0, "at": datetime.now(UTC)}, "exactly one"),
             ({"at": datetime.fromisoformat("2031-05-01T09:00")}, "no offset"),
             ({"at": 1_900_000_000}, "must be a datetime"),
             ({"after": "30"}, "must be a timedelta"),

@@ -48,5 +48,6 @@ class OutputsTests(unittest.TestCase):
         worker.call.side_effect = lambda function: function()
         queue = [raftlog.Output("\ud800", b"x"), raftlog.Output("", bytes(9 << 20)), raftlog.Output("a", b"x")]
         machine.queued_output.side_effect = [*queue, None]
+        machine.output_cause.return_value = ""
         response = Service(machine, worker).Outputs(StateMachineOutputsRequest(), mock.Mock())
         self.assertEqual([output.data for output in response.outputs], [b"", b"", b"x"])

@@ -8,7 +8,7 @@ import threading
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import raftlog
 from raftlog.v1.consumers_pb2 import QUEUE_STATE_READY
@@ -79,7 +79,7 @@ class ClusterTests(unittest.TestCase):
         client = self.client
         held = client.append("hold T1 ada 1", subject="seats/T1", wait=True)
         self.assertEqual(held.result, b"held")
-        with client.watch("expired/T1", from_index=held.first_index) as expiries:
+        with client.watch(["expired/T1", "seats/T1"], from_index=held.first_index + 1) as expiries:
             expiry = next(expiries)
             self.assertEqual((expiry.is_output, expiry.data), (True, b"ada"))
             token = expiries.resume_token
@@ -113,7 +113,7 @@ class ClusterTests(unittest.TestCase):
                 self.assertEqual(client.list_queues("mailer", failing=True), [])
                 self.assertEqual(client.drop_operations("mailer", [queue.index], force=True), 1)
                 self.assertEqual(client.retry_queues("mailer", "mail/c"), 1)
-                client.reset_consumer("mailer", datetime(2000, 1, 1, tzinfo=timezone.utc))
+                client.reset_consumer("mailer", datetime(2000, 1, 1, tzinfo=UTC))
                 wait_for_parked(3)
                 self.assertEqual(client.retry_queues("mailer"), 3)
             finally:
@@ -137,7 +137,7 @@ class ClusterTests(unittest.TestCase):
                     await asyncio.Event().wait()
 
             async with raftlog.AsyncClient(ADDRESSES) as client:
-                worker = asyncio.create_task(client.consume("stopped", settings, handle))
+                worker = asyncio.create_task(client.consume("stopped", settings, handle, drain=0))
                 with self.assertRaises(asyncio.CancelledError):
                     await worker
 
@@ -151,8 +151,8 @@ class ClusterTests(unittest.TestCase):
         # A process in the background inherits that the signal is ignored.
         signal.signal(signal.SIGINT, signal.default_int_handler)
         with self.assertRaises(KeyboardInterrupt):
-            self.client.consume("stopped", settings, interrupt)
-        expect_ready_at(first + 2)
+            self.client.consume("stopped", settings, interrupt, drain=0)
+        expect_ready_at(first + 1)
 
     def test_threads_get_their_own_results(self) -> None:
         def hold(number: int) -> bytes | None:

@@ -1,6 +1,7 @@
 """`with_dev_server.py RAFTCTL`: the test helper, and what needs a server of its own."""
 
 import asyncio
+import contextlib
 import logging
 import os
 import pickle
@@ -8,7 +9,7 @@ import sys
 import threading
 import unittest
 from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 import raftlog
 from raftlog.testing import DevServer
@@ -66,9 +67,10 @@ class Mistakes(unittest.TestCase):
         self.stop.clear()
         self.server.client.consume("mailer", SETTINGS, handler, stop=self.stop)
 
-    def consume_async(self, handler: Handler) -> None:
+    def consume_async(self, handler: Handler, drain: float = 60) -> None:
         self.stop.clear()
-        asyncio.run(raftlog.AsyncClient(self.server.address).consume("mailer", SETTINGS, handler, stop=self.stop))
+        client = raftlog.AsyncClient(self.server.address)
+        asyncio.run(client.consume("mailer", SETTINGS, handler, stop=self.stop, drain=drain))
 
     def test_a_handler_whose_code_would_not_run_ends_the_worker_and_acknowledges_nothing(self) -> None:
         def generator(_: raftlog.Delivery) -> Iterator[None]:
@@ -123,10 +125,44 @@ class Mistakes(unittest.TestCase):
             self.stop.set()
             delivery.cancelled.wait()
             self.server.client.get_consumer("mailer")
+            delivery.mark_done()
 
         with ThreadPoolExecutor() as pool:
-            self.consume_async(lambda delivery: pool.submit(job, delivery))
+            self.consume_async(lambda delivery: pool.submit(job, delivery), drain=0)
         self.assertEqual(self.server.client.list_queues("mailer"), [])
+
+    def test_a_handler_that_hides_its_cancellation_by_the_end_of_the_loop_has_not_succeeded(self) -> None:
+        async def main() -> None:
+            began = asyncio.Event()
+
+            async def obey(_: raftlog.Delivery) -> None:
+                began.set()
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
+
+            worker = asyncio.create_task(raftlog.AsyncClient(self.server.address).consume("mailer", SETTINGS, obey))
+            await began.wait()
+            self.assertFalse(worker.done())
+
+        asyncio.run(main())
+        self.assertEqual(
+            [(queue.index, queue.attempts) for queue in self.server.client.list_queues("mailer")], [(1, 0)]
+        )
+
+    def test_leases_do_not_pile_up_behind_a_busy_pool(self) -> None:
+        self.server.client.append_all([raftlog.NewOperation("x", f"jobs/{number}") for number in range(20)])
+        settings = raftlog.ConsumerSettings(start="first", prefixes="jobs/", max_rate="10/s")
+        submitted: list[Future[None]] = []
+
+        def submit(_: raftlog.Delivery) -> Future[None]:
+            submitted.append(pool.submit(self.stop.set))
+            return submitted[-1]
+
+        with ThreadPoolExecutor(1) as pool:
+            # The rate allows 15 leases in this time.
+            pool.submit(self.stop.wait, 1.5)
+            self.server.client.consume("jobs", settings, submit, stop=self.stop)
+        self.assertLess(len(submitted), 10)
 
     def test_a_condition_without_its_subject_is_refused(self) -> None:
         with self.assertRaisesRegex(TypeError, "each subject"):

@@ -74,12 +74,12 @@ class TlsTests(unittest.TestCase):
             self.client(raftlog.Credentials(ca_file=CA)).read()
         self.assertEqual(raised.exception.reason, "UNAUTHENTICATED")
         token = FILES / "checkout"
-        for untrusting in [
-            raftlog.Credentials(ca_file=FILES / "client-ca.crt", token_file=token),
-            raftlog.Credentials(ca_file=CA, token_file=token, server_name="other.example"),
-        ]:
-            with self.assertRaisesRegex(raftlog.NotAppendedError, "cannot connect|in time"):
-                self.client(untrusting).append("paid", timeout=0.5)
+        for words, untrusting in {
+            "not trusted here": raftlog.Credentials(ca_file=FILES / "client-ca.crt", token_file=token),
+            "is not for other.example": raftlog.Credentials(ca_file=CA, token_file=token, server_name="other.example"),
+        }.items():
+            with self.assertRaisesRegex(raftlog.NotAppendedError, f"cannot append: .*{words}"):
+                self.client(untrusting).append("paid")
         with self.assertRaisesRegex(ValueError, "has no certificate"):
             self.client(raftlog.Credentials(ca_file=token))
 

@@ -1,8 +1,7 @@
-"""Traces, with the packages of requirements-settings.txt. RAFT_TEST_LEVEL_4 says that RAFTCTL is of version 0.3.0."""
+"""Traces, with the packages of requirements-settings.txt."""
 
 import asyncio
 import importlib
-import os
 import threading
 import unittest
 from collections.abc import Mapping
@@ -15,7 +14,6 @@ contexts = importlib.import_module("opentelemetry.context")
 propagate = importlib.import_module("opentelemetry.propagate")
 tracer = importlib.import_module("opentelemetry.sdk.trace").TracerProvider().get_tracer("test")
 
-IS_OLD = "RAFT_TEST_LEVEL_4" in os.environ
 PARENT = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-01"}
 CONTEXT = {**PARENT, "tracestate": "shop=1"}
 SETTINGS = raftlog.ConsumerSettings(start="first", subjects="in")
@@ -37,8 +35,8 @@ class TraceTests(unittest.TestCase):
             ({"type": "paid"}, CONTEXT),
             ({"traceparent": "mine"}, {}),
             ({"long": "ü" * 2046}, {}),
-            ({f"h{number}": "x" for number in range(15)}, PARENT),
-            ({f"h{number}": "x" for number in range(16 if IS_OLD else 32)}, {}),
+            ({f"h{number}": "x" for number in range(31)}, PARENT),
+            ({f"h{number}": "x" for number in range(32)}, {}),
         ]
         self.client.append_all([raftlog.NewOperation("x", "a", given) for given, _ in cases])
         self.assertEqual(self.stored("a"), [given | added for given, added in cases])
@@ -50,7 +48,7 @@ class TraceTests(unittest.TestCase):
         self.client.append("x", subject="a", idempotency_key="key")
         with tracer.start_as_current_span("retry"):
             self.client.append("x", subject="a", idempotency_key="key")
-        self.assertEqual(self.stored("a"), [{} if IS_OLD else CONTEXT])
+        self.assertEqual(self.stored("a"), [CONTEXT])
 
     def test_each_handler_continues_the_trace_of_its_operation(self) -> None:
         with tracer.start_as_current_span("checkout") as checkout:

@@ -1,13 +1,11 @@
 // All attempts of an append have one idempotency key, so the cluster appends it at most once.
 
 import type { AppendOptions } from "./append-options.js";
-import { now } from "./clock.js";
 import { Attempts, type Cluster, type Request } from "./cluster.js";
 import { AppendError, RaftlogError } from "./errors.js";
 import { Failure } from "./failure.js";
 import { appendMistake } from "./mistakes.js";
 import { type NewOperation, toBytes, toWire } from "./operation.js";
-import { explainMissingSchedules, isScheduleOperation } from "./schedule-operations.js";
 import type { Traces } from "./traces.js";
 
 export interface Appended {
@@ -64,17 +62,8 @@ export async function append(
     // The node says that the operations are committed before the client leaves it as silent.
     query: wait ? { wait: "executed", timeout: "2s" } : {},
     headers: { "content-type": "application/json", "idempotency-key": JSON.stringify(key) },
-    body: JSON.stringify({ operations: operations.map(toWire), conditions }),
+    body: JSON.stringify({ operations: traces.attach(operations).map(toWire), conditions }),
   };
-  const hasSchedule = operations.some(isScheduleOperation);
-  let { timeout = cluster.timeout } = options;
-  // Nothing is awaited before this, because the caller may then change its operations.
-  const traced = traces.attach(operations)?.map(toWire);
-  if (traced) {
-    const began = now();
-    if (await traces.mayStore(options)) request.body = JSON.stringify({ operations: traced, conditions });
-    timeout -= now() - began;
-  }
   const attempts = new Attempts(cluster);
   let committed: WireAppended | undefined;
   const check = (answer: WireAppended): boolean => {
@@ -84,11 +73,10 @@ export async function append(
     throw Object.assign(new Failure(answer.detail ?? "", "NOT_EXECUTED"), { isFinal: answer.cause !== "timeout" });
   };
   try {
-    return await cluster.call(request, { timeout, signal: options.signal }, check, attempts);
+    return await cluster.call(request, { timeout: options.timeout, signal: options.signal }, check, attempts);
   } catch (error) {
     if (!(error instanceof RaftlogError)) throw error;
     if (committed) throw new AppendError(new RaftlogError(error.message, "NOT_EXECUTED", { ...committed }, { cause: error.cause }), "yes", key);
-    const cause = hasSchedule ? explainMissingSchedules(error) : error;
-    throw new AppendError(cause, attempts.isUncertain && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
+    throw new AppendError(error, attempts.isUncertain && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
   }
 }

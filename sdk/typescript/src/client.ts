@@ -9,7 +9,7 @@ import { scheduleCancellation, scheduled, scheduleSubject, type ScheduleTime } f
 import { type PendingSchedule, type SchedulePage, type ScheduleQuery, schedules } from "./schedules.js";
 import { type ConsumerOfSubject, consumersOfSubject, type ConsumerStatus, redeliver, steer } from "./steering.js";
 import { Traces } from "./traces.js";
-import { type ConsumeOptions, type ConsumerSettings, type Handler, Worker } from "./worker.js";
+import { type ConsumeOptions, type ConsumerSettings, Worker, type WorkerHandler } from "./worker.js";
 
 /** A client of a cluster. One is enough for a program, and it needs no closing. A failed call throws a `RaftlogError`. */
 export class Client {
@@ -18,11 +18,12 @@ export class Client {
 
   /**
    * `addresses` are client ports of nodes, in a list or separated by commas: `HOST:PORT`, `HOST:PORT..PORT`, or a URL such as
-   * `https://log.example.com`. One is enough. With several, a call goes on at the next if a node fails.
+   * `https://log.example.com`. One is enough. With several, a call goes on at the next if a node fails. In a pod that
+   * mounts the cluster's volume, the client needs no options.
    */
   constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
     this.#cluster = new Cluster(addresses, options);
-    this.#traces = new Traces(this.#cluster, options.traces);
+    this.#traces = new Traces(options.traces);
   }
 
   /** Appends an operation, or several as a whole. Retries append nothing twice, and an `AppendError` says whether anything was appended. */
@@ -56,7 +57,7 @@ export class Client {
 
   /**
    * Has the cluster append an operation later, exactly once and never early. It replaces a pending schedule with the same subject and name.
-   * A name has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`. The cluster has to be an event store at feature level 6.
+   * A name has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`. No member may have a retention cap.
    *
    * Options and errors are those of `append`. Conditions apply now, and not when the schedule fires.
    */
@@ -97,13 +98,14 @@ export class Client {
    * subjects at a time. All workers of a consumer share its operations.
    *
    * It outlasts outages. When `signal` is aborted, it waits for the handlers, cancels them after `drain`, releases its leases, and
-   * returns. It throws if the cluster refuses it, as with `NO_SUCH_CONSUMER` after a deletion.
+   * returns. It throws if the cluster refuses it, as with `NO_SUCH_CONSUMER` after a deletion. The operation of a cancelled handler
+   * comes again, also if that returns, unless it calls `markDone`.
    */
-  consume(name: string, settings: ConsumerSettings, handler: Handler, options: ConsumeOptions = {}): Promise<void> {
+  consume(name: string, settings: ConsumerSettings, handler: WorkerHandler, options: ConsumeOptions = {}): Promise<void> {
     return new Worker(this.#cluster, this.#traces, name, handler, options).run(settings);
   }
 
-  /** Gives no new leases until `resumeConsumer`. Running leases finish. It needs feature level 5. */
+  /** Gives no new leases until `resumeConsumer`. Running leases finish. */
   pauseConsumer(name: string, options: CallOptions = {}): Promise<ConsumerStatus> {
     return steer(this.#cluster, name, "pause", options);
   }

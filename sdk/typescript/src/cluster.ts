@@ -1,6 +1,7 @@
 // Sends requests to the nodes. Any node serves any request, so the client stays with one until that fails.
 
 import { after, now } from "./clock.js";
+import { chooseCredentials, type Credentials, isToken, UNUSABLE_TOKEN } from "./credentials.js";
 import { ExpiredError, RaftlogError } from "./errors.js";
 import { Failure, responseFailure, toFailure } from "./failure.js";
 import { textOf } from "./thrown.js";
@@ -11,18 +12,32 @@ export interface Logger {
   warn(message: string): void;
 }
 
+export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+
+/**
+ * In a pod that mounts the volume `/var/run/secrets/raftlog.io`, the client uses TLS with the CA and the token from there, unless it gets
+ * a token, a file, `fetch` or an address with `http://`. Each file selects TLS, is read again when it changes, and needs Node.js.
+ */
 export interface ClientOptions {
   /** The time limit of a call in milliseconds, including its retries. The default is 15,000. */
   timeout?: number;
   /** A token for each request, or a function that returns the current one. It needs `https://`. */
   token?: string | (() => string | Promise<string>);
+  /** A file with the token, in place of `token`. */
+  tokenFile?: string;
+  /** A PEM file with the only CAs to trust. */
+  caFile?: string;
+  /** A PEM file with the client's certificate chain. It needs `keyFile`. */
+  certificateFile?: string;
+  /** A PEM file with the key of that certificate, without a password. */
+  keyFile?: string;
   /** Gets warnings about outages, failed handlers and lost leases. The default is `console`. */
   logger?: Logger;
-  /** Replaces the global `fetch`, for example to send cookies or a client certificate. */
-  fetch?: (url: string, init: RequestInit) => Promise<Response>;
+  /** Replaces the global `fetch`, for example to send cookies. */
+  fetch?: Fetch;
   /**
    * The module `@opentelemetry/api`. With it, an append stores the active context in the headers `traceparent` and `tracestate`, and a
-   * handler runs in the context of its operation. Appends store it from feature level 5 on.
+   * handler runs in the context of its operation.
    */
   traces?: OpenTelemetry;
 }
@@ -58,7 +73,7 @@ export const DELAY_MAX = 400;
 /** A timer with a longer delay fires at once. */
 const TIMER_MAX = 2 ** 31 - 1;
 
-/** A signal that is aborted with another, or after a time. `AbortSignal.any` would leak in Node.js 20. */
+/** A signal that is aborted with another, or after a time. Unlike with `AbortSignal.any`, the other one can be released. */
 export class Limit {
   readonly #controller = new AbortController();
   readonly signal = this.#controller.signal;
@@ -97,14 +112,14 @@ export function sleep(milliseconds: number, signal: AbortSignal | undefined): Pr
   return aborted(new Limit(signal).set(milliseconds).signal);
 }
 
-function parseAddress(address: string): string[] {
+function parseAddress(address: string, scheme: string): string[] {
   const [, host, first, last] = /^(.*):(\d+)\.\.(\d+)$/.exec(address) ?? [];
   const count = Number(last) - Number(first) + 1;
   if (count >= 1 && count <= ADDRESSES_MAX) {
-    return Array.from({ length: count }, (_, offset) => `${host}:${Number(first) + offset}`).flatMap(parseAddress);
+    return Array.from({ length: count }, (_, offset) => `${host}:${Number(first) + offset}`).flatMap((one) => parseAddress(one, scheme));
   }
   try {
-    const url = new URL(address.includes("://") ? address : `http://${address}`);
+    const url = new URL(address.includes("://") ? address : `${scheme}://${address}`);
     const isPlain = /^https?:$/.test(url.protocol) && url.href === url.origin + url.pathname && !address.startsWith("/");
     if (isPlain) return [url.href.replace(/\/$/, "")];
   } catch {
@@ -117,19 +132,19 @@ export class Cluster {
   readonly addresses: readonly string[];
   readonly timeout: number;
   readonly logger: Logger;
-  readonly #options: ClientOptions;
+  readonly #credentials: Credentials;
   #current = 0;
 
   constructor(addresses: string | readonly string[], options: ClientOptions) {
-    const given = typeof addresses === "string" ? addresses.split(",") : addresses;
-    this.addresses = [...new Set(given.flatMap((address) => parseAddress(address.trim())))];
+    const given = (typeof addresses === "string" ? addresses.split(",") : addresses).map((address) => address.trim());
+    this.logger = options.logger ?? console;
+    this.#credentials = chooseCredentials(given, options, this.logger);
+    this.addresses = [...new Set(given.flatMap((address) => parseAddress(address, this.#credentials.scheme)))];
     if (this.addresses.length === 0) throw new TypeError("there is no address: give HOST:PORT of a node");
-    if (options.token !== undefined && !this.addresses.every((address) => address.startsWith("https:"))) {
+    if (this.#credentials.token !== undefined && !this.addresses.every((address) => address.startsWith("https:"))) {
       throw new TypeError("a token needs TLS: begin each address with https://");
     }
     this.timeout = options.timeout ?? 15_000;
-    this.logger = options.logger ?? console;
-    this.#options = options;
   }
 
   get address(): string {
@@ -141,6 +156,11 @@ export class Cluster {
     if (address === this.address) this.#current = (this.#current + 1) % this.addresses.length;
   }
 
+  /** The failure that an error of an attempt stands for. */
+  toFailure(address: string, error: unknown): Failure {
+    return toFailure(address, error, this.#credentials.volume);
+  }
+
   /** Makes one attempt, and returns a response with a status of success. */
   async send(address: string, request: Request, signal: AbortSignal): Promise<Response> {
     const query = new URLSearchParams();
@@ -148,22 +168,21 @@ export class Cluster {
       for (const value of [values ?? []].flat()) query.append(name, String(value));
     }
     const headers = { ...request.headers, ...(await this.#authorization(signal)) };
-    // A browser would remember a status 410 for ever. With `redirect: "error"`, Node.js 20 and 22 ignore an abort after a garbage collection.
+    // A browser would remember a status 410 for ever.
     const init: RequestInit = { method: request.method, body: request.body, headers, signal, redirect: "manual", cache: "no-store" };
-    const response = await (this.#options.fetch ?? fetch)(`${address}${request.path}?${query.toString()}`, init);
+    const response = await (this.#credentials.fetch ?? fetch)(`${address}${request.path}?${query.toString()}`, init);
     if (!response.ok) throw await responseFailure(address, response);
     return response;
   }
 
   async #authorization(signal: AbortSignal): Promise<Record<string, string>> {
-    const { token } = this.#options;
+    const { token } = this.#credentials;
     if (token === undefined) return {};
-    let problem = "it is empty, or has characters that no token has";
+    let problem = UNUSABLE_TOKEN;
     let cause: unknown;
     try {
       const current = await Promise.race([typeof token === "string" ? token : token(), aborted(signal)]);
-      // The error of fetch would quote it.
-      if (current && /^[!-~]+$/.test(current.trim())) return { authorization: `Bearer ${current.trim()}` };
+      if (current && isToken(current)) return { authorization: `Bearer ${current.trim()}` };
       if (signal.aborted) problem = "its function has not returned";
     } catch (error) {
       problem = textOf(error);
@@ -196,7 +215,7 @@ export class Cluster {
         if (check(answer)) return answer;
         failure = new Failure(`${address}: the answer is not that of a node`, "");
       } catch (error) {
-        failure = toFailure(address, error);
+        failure = this.toFailure(address, error);
         if (limit.signal.aborted) attemptLimit *= 2;
         limit.end();
       } finally {
@@ -222,11 +241,13 @@ export class Cluster {
 
 /** The failed attempts of a call since its last progress. */
 export class Attempts {
-  /** The last failure with a reason says more than a later timeout. */
+  /** The last failure with a reason, or else of a handshake, says more than a later timeout. */
   best: Failure | undefined;
   /** One of the attempts may have taken effect. */
   isUncertain = false;
   #count = 0;
+  /** The nodes whose last attempt has failed because the two sides disagree about TLS. */
+  readonly #mismatched = new Set<string>();
   #delay = FIRST_DELAY;
   /** The refusal of the node with the longest history, when the first came, and the nodes that may still hold the operations. */
   #lacking: { failure: Failure; since: number; candidates: Set<string> } | undefined;
@@ -278,7 +299,10 @@ export class Attempts {
     // No other node has these operations.
     if (failure.isExpired) throw new ExpiredError(`cannot ${action}: ${failure.message}`, failure.reason, failure.details);
     const nodes = this.cluster.addresses.length;
-    if (failure.reason || !this.best?.reason) this.best = failure;
+    if (failure.weight >= (this.best?.weight ?? 0)) this.best = failure;
+    if (failure.isTlsMismatch) this.#mismatched.add(address);
+    else this.#mismatched.delete(address);
+    if (this.#mismatched.size === nodes) throw new RaftlogError(`cannot ${action}: ${failure.message}`, "", {}, { cause: failure.cause });
     if (failure.retryAfter > 0) this.heldUntil.set(address, now() + failure.retryAfter);
     const lacks = failure.reason === "OUT_OF_RANGE" && failure.details.status === 410;
     if (lacks) this.#ruleOut(address, failure);

@@ -45,11 +45,6 @@ export function delayDuration(milliseconds: number | undefined): string | undefi
   return milliseconds === undefined ? undefined : duration(Math.ceil(milliseconds));
 }
 
-/** An earlier version refuses a path, a parameter or a field that it does not know like any invalid request, with these words. */
-export function isUnknownToNode(error: unknown, words: string): boolean {
-  return error instanceof RaftlogError && error.reason === "INVALID_REQUEST" && error.message.includes(words);
-}
-
 export function parseDuration(text: string): number {
   return parseInt(text) * (UNITS[text.replace(/^\d+/, "")] ?? SECOND);
 }
@@ -96,31 +91,9 @@ export interface Ack {
   error?: string;
 }
 
-function withoutPostponement(ack: Ack): Ack {
-  return ack.action === "postpone" ? { ...ack, action: "nack", delay: durationUpTo(HOUR, parseDuration(ack.delay ?? "0s")) } : ack;
-}
-
-/** The settings in a declaration, and in its response. */
-interface WireSettings {
-  lease_timeout?: string;
+/** The part of the response to a declaration that a worker needs. */
+interface WireDeclared {
   attempt_timeout?: string | null;
-  delay?: string | null;
-  max_leases?: number | null;
-  max_rate?: string | null;
-}
-
-/** A node of an earlier version rejects these fields. Each has its name in this package. */
-const LATER_SETTINGS = [["delay", "delay"], ["max_leases", "maxLeases"], ["max_rate", "maxRate"]] as const;
-
-/** Whether a setting has another value than 0, "0ms" or "0/s". */
-function isInForce(value: string | number | null | undefined): boolean {
-  return !/^0(ms|s|\/.)?$/.test(String(value ?? 0));
-}
-
-/** The durations in the answer to a declaration. 0 stands for none. */
-export interface Durations {
-  lease: number;
-  attempt: number;
 }
 
 export class Consumer {
@@ -128,7 +101,6 @@ export class Consumer {
   readonly heldUntil = new Map<string, number>();
   readonly #headers = { "content-type": "application/json", "raftlog-worker": workerName() };
   readonly #outages: Warnings;
-  #hasWarnedOfPostponing = false;
 
   constructor(
     readonly cluster: Cluster,
@@ -143,61 +115,23 @@ export class Consumer {
     return { ...part, action: `${part.action} consumer ${this.name}`, path, headers: this.#headers };
   }
 
-  /** Fails unless the cluster has taken the delay, the attempt timeout and the limits of these settings. */
-  async declare(settings: WireSettings, signal: AbortSignal | undefined): Promise<Durations> {
-    const taken = await this.#put(settings, signal);
-    const attempt = parseDuration(taken.attempt_timeout ?? "0s");
-    // A leader of an earlier version ignores these. A longer delay stays while a shorter one waits for other workers.
-    if (parseDuration(taken.delay ?? "0s") < parseDuration(settings.delay ?? "0s")) throw this.#notTaken("delay");
-    if (![0, attempt].includes(parseDuration(settings.attempt_timeout ?? "0s"))) throw this.#notTaken("attemptTimeout");
-    // The value of a limit may differ, because somebody else can change it before the response.
-    if (isInForce(settings.max_leases) && !isInForce(taken.max_leases)) throw this.#notTaken("maxLeases");
-    if (isInForce(settings.max_rate) && !isInForce(taken.max_rate)) throw this.#notTaken("maxRate");
-    return { lease: parseDuration(taken.lease_timeout ?? "0s"), attempt };
-  }
-
-  #notTaken(setting: string): RaftlogError {
-    const problem = `the cluster has not taken ${setting}: upgrade all members, or leave it out`;
-    return new RaftlogError(`cannot declare consumer ${this.name}: ${problem}`, "FEATURE_UNAVAILABLE");
-  }
-
-  async #put(settings: WireSettings, signal: AbortSignal | undefined): Promise<WireSettings> {
+  /** Returns the consumer's attempt timeout, or 0 if it has none. */
+  async declare(settings: object, signal: AbortSignal | undefined): Promise<number> {
     const request = this.request({ action: "declare", method: "PUT", path: "", body: JSON.stringify(settings) });
-    const call = (): Promise<WireSettings> =>
-      this.cluster.call<WireSettings>(request, { signal }, (answer) => "lease_timeout" in answer, new Attempts(this.cluster, this.heldUntil));
-    try {
-      // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.
-      return await this.outlastOutages(call, signal, ["", "OUT_OF_RANGE"]);
-    } catch (error) {
-      const unknown = LATER_SETTINGS.find(([field]) => settings[field] !== undefined && isUnknownToNode(error, `unknown field \`${field}\``));
-      if (!unknown) throw error;
-      const [field, name] = unknown;
-      if (isInForce(settings[field])) throw this.#notTaken(name);
-      return this.#put({ ...settings, [field]: undefined }, signal);
-    }
+    const call = (): Promise<WireDeclared> =>
+      this.cluster.call<WireDeclared>(request, { signal }, (answer) => "lease_timeout" in answer, new Attempts(this.cluster, this.heldUntil));
+    // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.
+    const declared = await this.outlastOutages(call, signal, ["", "OUT_OF_RANGE"]);
+    return parseDuration(declared.attempt_timeout ?? "0s");
   }
 
   /** Returns the tokens that are lost. */
   async acknowledge(acks: readonly Ack[], signal: AbortSignal): Promise<Set<string>> {
-    const isPostponing = acks.some(({ action }) => action === "postpone");
-    const { lost, postponed } = await this.#postAcks(acks, signal).catch(async (error: unknown) => {
-      // Version 0.4.0 rejects the whole request for an unknown action.
-      if (!isPostponing || !(error instanceof RaftlogError) || error.reason !== "INVALID_REQUEST") throw error;
-      return { ...(await this.#postAcks(acks.map(withoutPostponement), signal)), postponed: false };
-    });
-    if (postponed === false && !this.#hasWarnedOfPostponing) {
-      this.#hasWarnedOfPostponing = true;
-      const effect = `consumer ${this.name} counts a failed attempt and waits at most an hour`;
-      this.cluster.logger.warn(`the cluster cannot postpone yet, so ${effect}: upgrade all members and archivers, and see \`raftctl feature-level\``);
-    }
-    return new Set(lost);
-  }
-
-  #postAcks(acks: readonly Ack[], signal: AbortSignal): Promise<{ lost: string[]; postponed?: boolean }> {
     const request = this.request({ action: "acknowledge to", method: "POST", path: "/ack", body: JSON.stringify({ acks }) });
     const call = (): Promise<{ lost: string[] }> =>
       this.cluster.call(request, { signal }, (answer) => "lost" in answer, new WorkerAttempts(this.cluster, this.heldUntil));
-    return this.outlastOutages(call, signal);
+    const { lost } = await this.outlastOutages(call, signal);
+    return new Set(lost);
   }
 
   async outlastOutages<Answer>(call: () => Promise<Answer>, signal: AbortSignal | undefined, alsoFinal: string[] = []): Promise<Answer> {

@@ -59,10 +59,7 @@ export class RetryAfterError extends Error {
   }
 }
 
-/**
- * A handler throws this to get its operation again after `delay` milliseconds, at most 24 hours. It counts no attempt.
- * Below feature level 6, it acts like a `RetryAfterError`, and the worker warns once.
- */
+/** A handler throws this to get its operation again after `delay` milliseconds, at most 24 hours. It counts no attempt. */
 export class PostponeError extends Error {
   override name = "PostponeError";
 

@@ -9,8 +9,16 @@ export class Failure extends RaftlogError {
   isUncertain = true;
   /** Another attempt would not help. */
   isFinal = false;
+  /** The handshake fails until somebody changes a setting or a certificate. Another node may still serve the request. */
+  isTlsMismatch = false;
   /** The server wants no repetition for so many milliseconds. */
   retryAfter = 0;
+
+  /** How much it says about a call that runs out of time. */
+  get weight(): number {
+    if (this.reason) return 2;
+    return this.isTlsMismatch ? 1 : 0;
+  }
 
   get isExpired(): boolean {
     return this.reason === "OUT_OF_RANGE" && typeof this.details.expired_through === "number";
@@ -23,10 +31,14 @@ const FINAL_REASONS = ["DISK_FULL", "FEATURE_UNAVAILABLE", "SEQUENCE_REUSED", "S
 const UNSENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 /** A proxy gives no reason. */
 const DENIALS: Record<number, string> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN" };
-/** The client has refused the server's certificate. These are the results of OpenSSL's verification, and of the check of the name. */
-const UNTRUSTED_CODES = /^(CERT_|CRL_|UNABLE_TO_|ERROR_IN_C|ERR_TLS_CERT_|INVALID_(CA|PURPOSE)$|PATH_LENGTH_|HOSTNAME_MISMATCH)|SELF_SIGNED_CERT/;
-/** The server has refused the handshake or the client's certificate, or has no TLS. */
-const HANDSHAKE_CODES = /^ERR_SSL_.*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|PROTOCOL_VERSION|WRONG_VERSION_NUMBER)/;
+/** These are results of OpenSSL's verification of the server's certificate, and of the check of its name. */
+const UNKNOWN_CA_CODES = /^(UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|CERT_(SIGNATURE_FAILURE|UNTRUSTED))|SELF_SIGNED_CERT/;
+const WRONG_NAME_CODES = /^(ERR_TLS_CERT_ALTNAME_INVALID|HOSTNAME_MISMATCH)$/;
+const INVALID_CERTIFICATE_CODES = /^(CERT_|CRL_|UNABLE_TO_|ERROR_IN_C|ERR_TLS_CERT_|INVALID_(CA|PURPOSE)$|PATH_LENGTH_)/;
+/** The response to the client's greeting is not TLS. */
+const PLAINTEXT_CODES = /^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG)$/;
+/** The server has refused the handshake or the client's certificate. */
+const HANDSHAKE_CODES = /^ERR_SSL_.*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|PROTOCOL_VERSION)/;
 /** A wrong header of a proxy must not stop a worker for days. */
 const RETRY_AFTER_MAX = 300_000;
 
@@ -63,15 +75,39 @@ export async function responseFailure(address: string, response: Response): Prom
   return failure;
 }
 
-export function toFailure(address: string, error: unknown): Failure {
+/** What is wrong with a handshake that has failed with this code, and the way in. */
+function tlsMismatch(address: string, code: string): string | undefined {
+  if (UNKNOWN_CA_CODES.test(code)) return "the server's certificate is signed by a CA that is not trusted here: give its CA (caFile)";
+  if (WRONG_NAME_CODES.test(code)) return `the server's certificate is not for ${new URL(address).hostname}: connect by a name in it`;
+  if (INVALID_CERTIFICATE_CODES.test(code)) return `the server's certificate is not valid (${code}): renew it, or correct this host's clock`;
+  if (PLAINTEXT_CODES.test(code)) return "the server answers without TLS: connect with http://, or enable TLS there";
+  if (HANDSHAKE_CODES.test(code)) return `the server refuses the handshake (${code}): give a certificate that it accepts (certificateFile, keyFile)`;
+  return undefined;
+}
+
+/** If the handshake fails during a write, node:https has OpenSSL's reason only in the message. */
+function codeOf({ code, message }: { code?: unknown; message?: unknown }): string {
+  const reason = code === "EPROTO" ? /SSL routines:[^:]*:([^:]+)/.exec(String(message))?.[1] : undefined;
+  if (reason) return `ERR_SSL_${reason.toUpperCase().replaceAll(" ", "_")}`;
+  return typeof code === "string" ? code : "";
+}
+
+/** `volume` is the directory from which the client has its credentials. */
+export function toFailure(address: string, error: unknown, volume: string | undefined): Failure {
   if (error instanceof Failure) return error;
   const { name, message = textOf(error), cause } = Object(error) as Partial<Error>;
   // The `fetch` of Node.js wraps the error of the connection, and others throw it.
-  const { code = "", syscall } = Object(cause ?? error) as { code?: string; syscall?: string };
-  const isUntrusted = UNTRUSTED_CODES.test(code);
-  const problem = name === "AbortError" ? "no answer" : (cause && code ? code : message);
-  const advice = isUntrusted ? " (its certificate is not trusted: check its names and dates, and give its CA in NODE_EXTRA_CA_CERTS)" : "";
-  const failure = new Failure(`${address}: ${problem}${advice}`, "", {}, { cause: error });
-  failure.isUncertain = !(isUntrusted || HANDSHAKE_CODES.test(code) || UNSENT_CODES.includes(code) || syscall === "connect");
+  const inner = Object(cause ?? error) as { code?: unknown; message?: unknown; syscall?: string };
+  const code = codeOf(inner);
+  const mismatch = tlsMismatch(address, code);
+  if (mismatch) {
+    const source = volume ? ` (the client uses the volume ${volume}: mount that of this cluster, or give a CA or an http:// address)` : "";
+    return Object.assign(new Failure(`${address}: ${mismatch}${source}`, "", {}, { cause: error }), { isUncertain: false, isTlsMismatch: true });
+  }
+  // The message of OpenSSL has several lines, and that of a host whose addresses all refuse is empty.
+  const isCodeClearer = code !== "" && (cause !== undefined || !/^.+$/.test(message));
+  const problem = name === "AbortError" ? "no answer" : (isCodeClearer ? code : message);
+  const failure = new Failure(`${address}: ${problem}`, "", {}, { cause: error });
+  failure.isUncertain = !(UNSENT_CODES.includes(code) || inner.syscall === "connect");
   return failure;
 }

@@ -10,4 +10,4 @@ export { scheduleCancellation, scheduled } from "./schedule-operations.js";
 export type { ScheduleTime } from "./schedule-operations.js";
 export type { PendingSchedule, SchedulePage, ScheduleQuery } from "./schedules.js";
 export type { ConsumerOfSubject, ConsumerStatus, SubjectProgress, SubjectState } from "./steering.js";
-export type { ConsumeOptions, ConsumerSettings, Delivery, Handler } from "./worker.js";
+export type { ConsumeOptions, ConsumerSettings, Delivery, Handler, WorkerHandler } from "./worker.js";

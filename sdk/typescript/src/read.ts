@@ -2,8 +2,7 @@
 
 import { now } from "./clock.js";
 import { aborted, Attempts, type CallOptions, type Cluster, Limit, type Request, sleep } from "./cluster.js";
-import { ExpiredError } from "./errors.js";
-import { Failure, refusal, toFailure } from "./failure.js";
+import { Failure, refusal } from "./failure.js";
 import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
 
@@ -58,6 +57,8 @@ export interface Batch {
   operations: Followed[];
   /** Continues after this batch, also in another process. */
   resumeToken: string;
+  /** All selected operations up to this index have been returned. */
+  searchedThrough: number;
   /** As in `History`. With `skipExpired`, later operations may be missing too. */
   expiredThrough?: number;
   /** As in `History`. */
@@ -111,11 +112,10 @@ function toQuery(selection: Selection): Request["query"] {
   return { subject: subjects, prefix: prefixes, from, to, since: isDate ? (since as Date).toISOString() : since?.toString(), last };
 }
 
-/** The expired operations that a call passes over. Version 0.4.0 rejects the parameters, so each is sent only once something has expired. */
+/** The expired operations that a call passes over. */
 class ExpiryTracker {
   #through: number;
   #checksum: number;
-  #isSkipping = false;
 
   constructor(private readonly selection: Selection) {
     this.#through = selection.expiredThrough ?? 0;
@@ -126,7 +126,7 @@ class ExpiryTracker {
     return {
       expired_through: this.#through || undefined,
       expiry_checksum: this.#checksum || undefined,
-      skip_expired: this.#isSkipping || undefined,
+      skip_expired: this.selection.skipExpired || undefined,
     };
   }
 
@@ -137,13 +137,6 @@ class ExpiryTracker {
   observe(through: number | string | null | undefined, checksum: typeof through): void {
     this.#through = Math.max(this.#through, Number(through) || 0);
     this.#checksum = Math.max(this.#checksum, Number(checksum) || 0);
-  }
-
-  /** Returns whether to repeat a request that was rejected at expired operations. */
-  beginSkipping(): boolean {
-    if (this.#isSkipping || !this.selection.skipExpired) return false;
-    this.#isSkipping = true;
-    return true;
   }
 }
 
@@ -160,10 +153,7 @@ export async function read(cluster: Cluster, selection: Selection, options: Call
   const expiry = new ExpiryTracker(selection);
   for (;;) {
     const request = { action: "read", path: "/v1/operations", query: { ...toQuery(selection), ...expiry.query, page: true } };
-    const page = await cluster.call<Page>(request, options, (it) => Array.isArray(it.operations)).catch((error: unknown) => {
-      if (!(error instanceof ExpiredError && expiry.beginSkipping())) throw error;
-    });
-    if (!page) continue;
+    const page = await cluster.call<Page>(request, options, (it) => Array.isArray(it.operations));
     expiry.observe(page.expired_through, page.expiry_checksum);
     operations.push(...page.operations.map(fromWire));
     if (page.next === null) return { operations, searchedThrough: page.searched_through, ...expiry.result };
@@ -184,6 +174,7 @@ export async function subjects(cluster: Cluster, query: SubjectQuery, options: C
 }
 
 type ServerEvent = Map<string, string>;
+type ArrivedBatch = Pick<Batch, "operations" | "resumeToken">;
 
 /** The complete server-sent events in each piece of a response. Only the time without data counts towards the limit, not that of the caller. */
 async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGenerator<ServerEvent[]> {
@@ -216,9 +207,15 @@ async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGen
   }
 }
 
+/** The index in the ID of an event, which is a token or a number. */
+function indexOf(id: string): number {
+  const digits = /^[12]\.[0-9a-f]{16}([0-9a-f]{16})/.exec(id)?.[1];
+  return digits ? parseInt(digits, 16) : parseInt(id, 10) || 0;
+}
+
 /** Makes a batch of the events after `resumeToken`, up to the one that ends the stream with a failure. */
-function toBatch(address: string, arrived: readonly ServerEvent[], resumeToken: string): { batch: Batch; failure?: Failure } {
-  const batch: Batch = { operations: [], resumeToken };
+function toBatch(address: string, arrived: readonly ServerEvent[], resumeToken: string): { batch: ArrivedBatch; failure?: Failure } {
+  const batch: ArrivedBatch = { operations: [], resumeToken };
   for (const event of arrived) {
     const name = event.get("event");
     const data = event.get("data");
@@ -249,6 +246,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
   let attempts = new Attempts(cluster);
   const expiry = new ExpiryTracker(selection);
   let warnAt = 0;
+  let hasConnected = false;
   while (!signal?.aborted) {
     const address = attempts.nextAddress();
     const headers = { accept: "text/event-stream", ...(resumeToken && { "last-event-id": resumeToken }) };
@@ -257,6 +255,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
     try {
       const request = { action: "follow", path: "/v1/operations", query: { ...query, ...expiry.query }, headers };
       const response = await cluster.send(address, request, limit.signal);
+      hasConnected = true;
       expiry.observe(response.headers.get("raftlog-expired-through"), response.headers.get("raftlog-expiry-checksum"));
       // The stream has reached `to`.
       if (response.status === 204 || !response.body) return;
@@ -267,18 +266,19 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
         if (batch.operations.length > 0 || batch.resumeToken !== resumeToken) {
           resumeToken = batch.resumeToken;
           attempts = new Attempts(cluster);
-          yield { ...batch, ...expiry.result };
+          yield { ...batch, searchedThrough: indexOf(resumeToken), ...expiry.result };
         }
         if (isLast) return;
         if (ending) throw ending;
       }
     } catch (error) {
-      failure = toFailure(address, error);
+      failure = cluster.toFailure(address, error);
+      // Once the settings have worked, it is an outage, such as a change of the CA.
+      if (hasConnected) failure.isTlsMismatch = false;
     } finally {
       limit.end();
     }
     if (signal?.aborted) return;
-    if (failure.isExpired && expiry.beginSkipping()) continue;
     // The first failure after progress is no outage yet.
     const isOutage = attempts.best !== undefined;
     const delay = attempts.delayAfter("follow", address, failure);

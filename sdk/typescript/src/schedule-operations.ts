@@ -1,6 +1,5 @@
-// The operations that set and cancel schedules. They have subjects of their own, so no version can ignore the time and append at once.
+// The operations that set and cancel schedules. They have subjects of their own.
 
-import { RaftlogError } from "./errors.js";
 import type { NewOperation } from "./operation.js";
 
 /** `after` is in milliseconds since the leader has appended the setting. A schedule may be ten years ahead, and a past one fires at once. */
@@ -57,15 +56,4 @@ export function scheduleCancellation(subject: string, name: string): NewOperatio
 
 export function isScheduleOperation({ subject }: NewOperation): boolean {
   return typeof subject === "string" && subject.startsWith(PREFIX);
-}
-
-export function lacksSchedules(action: string): RaftlogError {
-  return new RaftlogError(`cannot ${action}: a member has a version without schedules: upgrade all members`, "FEATURE_UNAVAILABLE");
-}
-
-/** Replaces the error from a version without schedules, which takes their subjects for reserved ones. */
-export function explainMissingSchedules(error: RaftlogError): RaftlogError {
-  // The rejection of too long a body has another status, and never has that key.
-  const isInvalid = error.reason === "INVALID_OPERATION" && error.details.status === 400;
-  return isInvalid && !("schedules" in error.details) ? lacksSchedules("append") : error;
 }

@@ -1,8 +1,6 @@
 // The list of pending schedules.
 
 import type { CallOptions, Cluster } from "./cluster.js";
-import { RaftlogError } from "./errors.js";
-import { lacksSchedules } from "./schedule-operations.js";
 
 /** A schedule that has neither fired nor been cancelled. */
 export interface PendingSchedule {
@@ -39,14 +37,9 @@ interface WireSchedulePage {
 
 export async function schedules(cluster: Cluster, query: ScheduleQuery, options: CallOptions): Promise<SchedulePage> {
   const request = { action: "list schedules", path: "/v1/schedules", query: { ...query, prefix: query.prefix || undefined } };
-  try {
-    const page = await cluster.call<WireSchedulePage>(request, options, (it) => Array.isArray(it.schedules));
-    return {
-      schedules: page.schedules.map(({ subject, name, due_time: dueTime, index }) => ({ subject, name, dueTime, index })),
-      next: page.next === null ? null : { ...query, after: page.next },
-    };
-  } catch (error) {
-    const lacksRoute = error instanceof RaftlogError && error.reason === "INVALID_REQUEST" && error.details.status === 404;
-    throw lacksRoute ? lacksSchedules(request.action) : error;
-  }
+  const page = await cluster.call<WireSchedulePage>(request, options, (it) => Array.isArray(it.schedules));
+  return {
+    schedules: page.schedules.map(({ subject, name, due_time: dueTime, index }) => ({ subject, name, dueTime, index })),
+    next: page.next === null ? null : { ...query, after: page.next },
+  };
 }

@@ -1,8 +1,7 @@
 // The calls that pause and resume a consumer, deliver a subject again, and tell how far each consumer is with a subject.
 
 import type { CallOptions, Cluster, Request } from "./cluster.js";
-import { isUnknownToNode, parseDuration } from "./consumer.js";
-import { RaftlogError } from "./errors.js";
+import { parseDuration } from "./consumer.js";
 
 /** Times are in RFC 3339. */
 export interface ConsumerStatus {
@@ -18,7 +17,7 @@ export interface ConsumerStatus {
   scheduled: number | null;
   /** When the first of them is due. It may be null while operations are pending. */
   nextDueTime: string | null;
-  /** The limits, or null for none. Version 0.4.0 has none of the fields from here on. */
+  /** The limits, or null for none. */
   maxLeases?: number | null;
   maxRate?: string | null;
   /** The limit that holds operations back, so that more workers would not help. */
@@ -46,7 +45,7 @@ export interface SubjectProgress {
   dueTime: string | null;
   /** No member keeps the operations from the index on. */
   outOfRange: boolean;
-  /** Whether the queue waits because it was postponed, and how often its operation was. Version 0.4.0 has none of the fields from here on. */
+  /** Whether the queue waits because it was postponed, and how often its operation was. */
   postponed?: boolean;
   postponements?: number;
   /** When the wait of a waiting queue ends. */
@@ -70,7 +69,6 @@ interface WireConsumer extends Pick<ConsumerStatus, "name" | "paused" | "positio
   max_rate?: string | null;
   limited_by?: ConsumerStatus["limitedBy"];
   pending_runnable?: number | null;
-  queue?: WireProgress | null;
 }
 
 function toStatus({ name, paused, delay, position, pending, scheduled, postponed, ...wire }: WireConsumer): ConsumerStatus {
@@ -83,17 +81,9 @@ function toProgress({ state, index, attempts, error, worker, postponed, postpone
   return { state, index: index || null, attempts, error, worker, outOfRange: wire.out_of_range ?? false, postponed, postponements, ...times };
 }
 
-function tooOld({ action }: Request): RaftlogError {
-  return new RaftlogError(`cannot ${action}: a member has a version without this call: upgrade all members`, "FEATURE_UNAVAILABLE");
-}
-
 /** The answer of a node has `field`. */
-async function call<Answer extends object>(cluster: Cluster, request: Request, options: CallOptions, field: keyof Answer): Promise<Answer> {
-  try {
-    return await cluster.call<Answer>(request, options, (answer) => field in answer);
-  } catch (error) {
-    throw ["no such path", "'subject' is unknown"].some((words) => isUnknownToNode(error, words)) ? tooOld(request) : error;
-  }
+function call<Answer extends object>(cluster: Cluster, request: Request, options: CallOptions, field: keyof Answer): Promise<Answer> {
+  return cluster.call<Answer>(request, options, (answer) => field in answer);
 }
 
 function post(name: string, verb: string, action: string): Request {
@@ -113,10 +103,6 @@ export async function redeliver(cluster: Cluster, name: string, subject: string,
 export async function consumersOfSubject(cluster: Cluster, subject: string, options: CallOptions): Promise<ConsumerOfSubject[]> {
   if (typeof subject !== "string") throw new TypeError('a subject is a text such as "orders/1"');
   const request = { action: "list the consumers of a subject", path: "/v1/consumers", query: { subject } };
-  const { consumers } = await call<{ consumers: WireConsumer[] }>(cluster, request, options, "consumers");
-  return consumers.map((consumer) => {
-    // A leader of version 0.3.0 has ignored the subject.
-    if (!consumer.queue) throw tooOld(request);
-    return { ...toStatus(consumer), queue: toProgress(consumer.queue) };
-  });
+  const { consumers } = await call<{ consumers: (WireConsumer & { queue: WireProgress })[] }>(cluster, request, options, "consumers");
+  return consumers.map((consumer) => ({ ...toStatus(consumer), queue: toProgress(consumer.queue) }));
 }

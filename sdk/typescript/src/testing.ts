@@ -1,10 +1,11 @@
-// A cluster for the tests of an application. Only this file needs Node.js.
+// A cluster for the tests of an application. This file needs Node.js.
 
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 
 import { Client } from "./client.js";
 import { after } from "./clock.js";
+import { mayUseVolume } from "./volume.js";
 
 /** The command of a state machine may have to compile it first. */
 const START_TIMEOUT = 120_000;
@@ -12,7 +13,7 @@ const STOP_TIMEOUT = 10_000;
 
 /** A running `raftctl dev`: one member with an empty log, on a free port. */
 export interface DevServer {
-  /** `HOST:PORT`. */
+  /** `HOST:PORT`. In a pod that mounts the volume of a cluster, it begins with `http://`, so that clients do not use that volume. */
   address: string;
   client: Client;
   /** Stops the server. It also stops when this process ends. */
@@ -40,7 +41,8 @@ export async function startDevServer(...flags: string[]): Promise<DevServer> {
   // A test that forgets to stop the server still ends.
   child.stdout.destroy();
   child.unref();
-  const { address } = JSON.parse(line) as { address: string };
+  const { address: listening } = JSON.parse(line) as { address: string };
+  const address = mayUseVolume() ? `http://${listening}` : listening;
   const stop = async (): Promise<void> => {
     child.ref();
     child.stdin.destroy();

@@ -1,8 +1,5 @@
 // Carries the W3C trace context from an append to the handlers of its operations, in two of their headers.
 
-import { now } from "./clock.js";
-import type { CallOptions, Cluster } from "./cluster.js";
-import { RaftlogError } from "./errors.js";
 import type { OpenTelemetry } from "./opentelemetry.js";
 import type { NewOperation } from "./operation.js";
 import { activeHeaders, contextOf } from "./trace-context.js";
@@ -14,12 +11,6 @@ const NAMES = ["traceparent", "tracestate"];
 const HEADERS_MAX = 32;
 const HEADERS_BYTES_MAX = 4 << 10;
 const SUBMISSION_BYTES_MAX = 1 << 20;
-/** From this level on, the cluster ignores the context when it compares a repeated idempotency key. */
-const FEATURE_LEVEL = 5;
-/** While that level is not known to be reached, the client asks again after this time. */
-const LEVEL_INTERVAL = 10_000;
-/** The question gets this part of the time of an append. */
-const LEVEL_TIMEOUT_DIVISOR = 4;
 
 function bytes(parts: readonly (string | Uint8Array | undefined)[]): number {
   const encoder = new TextEncoder();
@@ -54,42 +45,16 @@ function withContext(operations: readonly NewOperation[], context: Headers): New
 
 /** Without `api`, it changes nothing. */
 export class Traces {
-  #hasLevel = false;
-  #askAt = 0;
-
-  constructor(
-    private readonly cluster: Cluster,
-    private readonly api: OpenTelemetry | undefined,
-  ) {
+  constructor(private readonly api: OpenTelemetry | undefined) {
     if (api && !(api.context && api.propagation && api.ROOT_CONTEXT)) {
       throw new TypeError('traces is not the API of OpenTelemetry: give the module of `import * as api from "@opentelemetry/api"`');
     }
   }
 
-  /** Returns the operations with the caller's context, or undefined if the caller has none. */
-  attach(operations: readonly NewOperation[]): NewOperation[] | undefined {
+  /** Returns the operations with the caller's context, if it has one. */
+  attach(operations: readonly NewOperation[]): readonly NewOperation[] {
     const context = this.api && activeHeaders(this.api);
-    return context && withContext(operations, context);
-  }
-
-  /** An older cluster would refuse a key that the caller repeats from another span. Every append has a key, which its error tells. */
-  async mayStore({ timeout = this.cluster.timeout, signal }: CallOptions): Promise<boolean> {
-    if (this.#hasLevel || now() < this.#askAt) return this.#hasLevel;
-    if ((await this.#featureLevel({ timeout: timeout / LEVEL_TIMEOUT_DIVISOR, signal })) >= FEATURE_LEVEL) this.#hasLevel = true;
-    if (!signal?.aborted) this.#askAt = now() + LEVEL_INTERVAL;
-    return this.#hasLevel;
-  }
-
-  /** Returns 0 without an answer. */
-  async #featureLevel(options: CallOptions): Promise<number> {
-    const request = { action: "get the status", path: "/v1/status" };
-    try {
-      const status = await this.cluster.call<{ feature_level: number | null }>(request, options, (answer) => "feature_level" in answer);
-      return status.feature_level ?? 0;
-    } catch (error) {
-      if (error instanceof RaftlogError) return 0;
-      throw error;
-    }
+    return context ? withContext(operations, context) : operations;
   }
 
   /** Calls a handler in the context of the operation with these headers. */

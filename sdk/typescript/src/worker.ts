@@ -25,13 +25,13 @@ export interface ConsumerSettings extends Filter {
   backoffMax?: number;
   /** Park a queue after so many failed attempts; 0 means no limit. */
   maxAttempts?: number;
-  /** Fail an attempt whose handler takes longer, when its lease is next extended; 0 means no limit. It needs feature level 5. */
+  /** Fail an attempt whose handler takes longer, when its lease is next extended; 0 means no limit. */
   attemptTimeout?: number;
-  /** Deliver no operation before its time plus this delay, of at most 400 days. It needs feature level 5, and a shorter one needs `update`. */
+  /** Deliver no operation before its time plus this delay, of at most 400 days. A shorter one needs `update`. */
   delay?: number;
-  /** Limits the leases that run at a time, in all workers together; 0 means no limit. It needs feature level 6. */
+  /** Limits the leases that run at a time, in all workers together; 0 means no limit. */
   maxLeases?: number;
-  /** Limits the operations that all workers together get, as "100/s", "30/m" or "1000/h"; "0/s" means no limit. It needs feature level 6. */
+  /** Limits the operations that all workers together get, as "100/s", "30/m" or "1000/h"; "0/s" means no limit. */
   maxRate?: string;
   /** Allows another filter than the consumer has. Its entries are added at once, and others are removed when no worker has had them for ten minutes. */
   update?: boolean;
@@ -44,7 +44,7 @@ export interface ConsumeOptions {
   leaseOperations?: number;
   /** Stops the worker. */
   signal?: AbortSignal;
-  /** After the stop, the handlers that run keep their leases for so many milliseconds, and no other begins. By default 0. */
+  /** After the stop, the handlers that run keep their leases for so many milliseconds, and no other begins. By default 10,000. */
   drain?: number;
 }
 
@@ -56,17 +56,24 @@ export interface Delivery {
   attempt: number;
   /** The number of times that this operation was postponed. `maxAttempts` does not count them. A worker always sets it. */
   postponements?: number;
-  /** Aborted when the lease is lost, or `drain` has passed after the stop. A handler that then gives up has to throw. */
+  /** Aborted when the lease is lost, or `drain` has passed after the stop. The operation then comes again, also if the handler returns. */
   signal: AbortSignal;
+  /** Says that the work is done, so that it is not repeated if `signal` aborts, before or after this call. A worker always sets it. */
+  markDone?: () => void;
 }
 
-/** A handler that returns has acknowledged its operation. One that throws gets it again, except after a `ParkError`. */
+/** A handler that returns before its cancellation has acknowledged its operation. One that throws gets it again, except after a `ParkError`. */
 export type Handler = (delivery: Delivery) => unknown;
+
+/** A worker sets all fields. Only a delivery that a test has made may lack some. */
+export type WorkerHandler = (delivery: Required<Delivery>) => unknown;
 
 type End = Omit<Ack, "token" | "done_through">;
 
 interface Lease extends Leased {
   doneThrough: number;
+  /** The last operation whose handler has called `markDone`. It counts only if that handler is cancelled. */
+  markedDone: number;
   isLost: boolean;
   /** Set while the lease may have expired on its way. Its handler waits for an extension, which aborts this. */
   confirmation: AbortController | undefined;
@@ -83,9 +90,11 @@ const COUNT_MAX = 1_024;
 const CANCEL_AT_PART_OF_TIMEOUT = 0.9;
 /** The interval at which a worker with leases checks their timeouts. */
 const TICK = 100;
-/** Version 0.3.0 has no closing pull. So at a stop, the last pull stays open this long: its answer may be on its way. */
-const LAST_PULL_WAIT = 250;
+/** At a stop, the time for the last acknowledgements. */
 const LAST_ACKS_WAIT = 5_000;
+const DEFAULT_DRAIN = 10_000;
+/** While a lease has waited this long for its turn, the worker pulls no more. They would all begin at once, despite `maxRate`. */
+const WAIT_MAX_FOR_PULL = 100;
 /** The cluster keeps no more of an error. */
 const ERROR_BYTES_MAX = 1_024;
 const NOT_A_GENERATOR = "the handler makes a generator, whose code would never run: remove its * and its yield";
@@ -139,12 +148,12 @@ export class Worker {
     cluster: Cluster,
     private readonly traces: Traces,
     name: string,
-    private readonly handler: Handler,
+    private readonly handler: WorkerHandler,
     private readonly options: ConsumeOptions,
   ) {
     this.#consumer = new Consumer(cluster, name);
     this.#concurrency = options.concurrency ?? 16;
-    this.#drain = options.drain ?? 0;
+    this.#drain = options.drain ?? DEFAULT_DRAIN;
     this.#pace = new Pace(options.leaseOperations ?? 64);
     this.#failedHandlers = new Warnings(cluster.logger);
     this.#lostLeases = new Warnings(cluster.logger);
@@ -200,9 +209,9 @@ export class Worker {
     const limit = attemptTimeout === undefined ? undefined : Math.ceil(attemptTimeout);
     const durations = { lease_timeout: duration(leaseTimeout), backoff_min: duration(backoffMin), backoff_max: duration(backoffMax) };
     const body = { ...same, ...durations, max_attempts: maxAttempts, attempt_timeout: duration(limit), delay: delayDuration(delay) };
-    const timeouts = await this.#consumer.declare({ max_leases: maxLeases, max_rate: maxRate, ...body }, signal);
-    this.#attemptTimeout = timeouts.attempt || Infinity;
-    return new Pulls(this.#consumer, settings, timeouts.lease, this.#closed.signal);
+    const declaredLimit = await this.#consumer.declare({ max_leases: maxLeases, max_rate: maxRate, ...body }, signal);
+    this.#attemptTimeout = declaredLimit || Infinity;
+    return new Pulls(this.#consumer, settings, this.#take, this.#closed.signal);
   }
 
   /** Does all that is due. Returns whether the worker goes on. */
@@ -216,9 +225,8 @@ export class Worker {
     if (!this.#isAcknowledging) this.#acknowledgeWhatIsDue(now);
     this.#pullIfDue(pulls);
     if (this.#stoppedAt === undefined || this.#leases.size > 0) return true;
-    const quiet = now.monotonic - this.#active;
-    if (!this.#isAcknowledging) return this.#closingPull === "in flight" || (this.#isPulling && quiet < LAST_PULL_WAIT);
-    if (quiet < LAST_ACKS_WAIT) return true;
+    if (!this.#isAcknowledging) return this.#closingPull === "in flight";
+    if (now.monotonic - this.#active < LAST_ACKS_WAIT) return true;
     this.#consumer.cluster.logger.warn(`the last acknowledgements for ${this.#consumer.name} got no answer, so their operations may come again`);
     return false;
   }
@@ -235,13 +243,18 @@ export class Worker {
   #pullIfDue(pulls: Pulls): void {
     if (this.#stoppedAt === undefined) {
       const leases = this.#concurrency - this.#leases.size - this.#ended.length;
-      if (this.#isPulling || leases <= 0) return;
+      if (this.#isPulling || leases <= 0 || this.#isBackedUp()) return;
       this.#isPulling = true;
-      this.#watch(pulls.pull({ leases, max: this.#pace.operations }).then(this.#take), () => (this.#isPulling = false));
+      this.#watch(pulls.pull({ leases, max: this.#pace.operations }), () => (this.#isPulling = false));
     } else if (this.#closingPull === "due") {
-      this.#closingPull = pulls.close() && !this.#failure ? "in flight" : "over";
-      if (this.#closingPull === "in flight") this.#watch(pulls.closingPull().then(this.#take), () => (this.#closingPull = "over"));
+      this.#closingPull = pulls.close() ? "in flight" : "over";
+      if (this.#closingPull === "in flight") this.#watch(pulls.closingPull(), () => (this.#closingPull = "over"));
     }
+  }
+
+  #isBackedUp(): boolean {
+    const now = clock.now();
+    return [...this.#leases].some(({ waitsSince = now }) => now - waitsSince >= WAIT_MAX_FOR_PULL);
   }
 
   async #report(limit: number): Promise<void> {
@@ -264,6 +277,10 @@ export class Worker {
 
   #cancelIfDrained(): void {
     if (this.#stoppedAt === undefined || (!this.#failure && clock.now() < this.#stoppedAt + this.#drain)) return;
+    if (!this.#failure && [...this.#leases].some(({ began, cancel }) => began !== undefined && !cancel.signal.aborted)) {
+      const what = `the stop cancels handlers of consumer ${this.#consumer.name}, so their operations may come again`;
+      this.#consumer.cluster.logger.warn(`${what}: raise drain to let them finish`);
+    }
     for (const lease of this.#leases) lease.cancel.abort();
   }
 
@@ -293,7 +310,7 @@ export class Worker {
     for (const leased of pulled) {
       // The pull may only have waited. But the link may also be slow, or the process was suspended with the answer in its socket.
       const confirmation = this.#stoppedAt === undefined && needsExtension(leased, now) ? new AbortController() : undefined;
-      const lease: Lease = { ...leased, doneThrough: 0, isLost: false, confirmation, cancel: new AbortController() };
+      const lease: Lease = { ...leased, doneThrough: 0, markedDone: 0, isLost: false, confirmation, cancel: new AbortController() };
       // A queue has one lease at a time, so the earlier is lost. Its handler ends first: those of a queue never overlap.
       const earlier = this.#latest.get(lease.subject);
       if (earlier) this.#lose(earlier);
@@ -327,6 +344,7 @@ export class Worker {
     } catch (thrown) {
       end = this.#endAfter(lease, thrown);
     }
+    if (end.action === "release") lease.doneThrough = Math.max(lease.doneThrough, lease.markedDone);
     this.#ended.push({ lease, end });
   }
 
@@ -343,13 +361,16 @@ export class Worker {
       }
       lease.waitsSince = undefined;
       lease.began ??= clock.now();
-      const postponements = done === 0 ? (lease.postponements ?? 0) : 0;
-      const delivery = { operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, postponements, signal };
+      const postponements = done === 0 ? lease.postponements : 0;
+      const markDone = (): void => void (lease.markedDone = Math.max(lease.markedDone, operation.index));
+      const delivery = { operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, postponements, signal, markDone };
       const result = await this.traces.within(operation.headers, () => this.handler(delivery));
       if (isGenerator(result)) {
         this.#fail(new TypeError(NOT_A_GENERATOR));
         break;
       }
+      // A handler may obey its cancellation by returning.
+      if (signal.aborted) break;
       lease.doneThrough = operation.index;
       done++;
     }

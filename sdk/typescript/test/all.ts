@@ -12,6 +12,7 @@ import { scenarios } from "./scenarios.js";
 import { Nodes } from "./server.js";
 import { run } from "./shop.js";
 
+await import("./credentials.js");
 await import("./failures.js");
 await import("./mistakes.js");
 await import("./package.js");

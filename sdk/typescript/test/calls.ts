@@ -2,7 +2,7 @@
 
 import { AppendError, Client, ExpiredError, ParkError, PostponeError, RaftlogError, RetryAfterError } from "../src/index.js";
 import { scheduleCancellation, scheduled } from "../src/index.js";
-import type { NewOperation, Operation, PendingSchedule, ScheduleQuery, ScheduleTime } from "../src/index.js";
+import type { ClientOptions, NewOperation, Operation, PendingSchedule, ScheduleQuery, ScheduleTime } from "../src/index.js";
 
 type GivenOperation = NewOperation & { schedule?: { name: string; after_ms?: number; at_ms?: number; cancel?: boolean } };
 
@@ -25,6 +25,7 @@ export interface Call {
   lease_timeout_ms?: number;
   attempt_timeout_ms?: number;
   drain_ms?: number;
+  default_drain?: boolean;
   delay_ms?: number;
   max_leases?: number;
   max_rate?: string;
@@ -41,12 +42,24 @@ export type CallResult = Record<string, unknown>;
 /** How long the handler of an operation with the data "block" takes. */
 const BLOCK_TIME = 300;
 const logger = { warn: (): void => undefined };
+/** A page has no environment. */
+const { DRIVER_CA_FILE: caFile, DRIVER_TOKEN_FILE: tokenFile } = globalThis.process?.env ?? {};
 const clients = new Map<string, Client>();
 const stops = new Map<string | undefined, AbortController>();
 const handlers: { finish: (outcome: string) => void; cancelled: Promise<unknown> }[] = [];
 const deliveries = new TransformStream<CallResult, CallResult>();
 const delivered = deliveries.writable.getWriter();
 const nextDelivery = deliveries.readable.getReader();
+
+function newClient(addresses: string, options: ClientOptions): Client {
+  return new Client(addresses, { caFile, tokenFile, ...options });
+}
+
+export function sharedClient(addresses: string): Client {
+  const client = clients.get(addresses) ?? newClient(addresses, { logger });
+  clients.set(addresses, client);
+  return client;
+}
 
 function view({ index, subject, text }: Operation): CallResult {
   return { index, subject, data: text };
@@ -73,10 +86,11 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
   const warnings: string[] = [];
   const timeouts = { leaseTimeout: call.lease_timeout_ms, attemptTimeout: call.attempt_timeout_ms, delay: call.delay_ms };
   stops.set(call.worker, stop);
-  await new Client(call.address ?? addresses, { timeout: 2_000, logger: { warn: (line) => warnings.push(line) } }).consume(
+  await newClient(call.address ?? addresses, { timeout: 2_000, logger: { warn: (line) => warnings.push(line) } }).consume(
     call.name ?? "",
     { start: "first", prefixes: call.prefixes, update: call.update, ...timeouts, backoffMax: 1, maxLeases: call.max_leases, maxRate: call.max_rate },
-    async ({ operation, id, attempt, postponements, signal }) => {
+    async ({ operation, id, attempt, postponements, signal, markDone }) => {
+      if (operation.text === "marked") markDone();
       const said = await new Promise<string>((finish) => {
         const cancelled = new Promise((resolve) => signal.addEventListener("abort", resolve)).then(() => call.stubborn || finish("cancelled"));
         void delivered.write({ handler: handlers.length, worker: call.worker, key: id, attempt, postponements, ...view(operation) });
@@ -87,20 +101,20 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
         while (performance.now() < until);
         finish("ack");
       });
+      if (said === "done") return markDone();
       if (said.startsWith("park")) throw new ParkError(said);
       if (said.startsWith("delay")) throw new RetryAfterError(86_400_000, said);
       if (said === "postpone") throw new PostponeError(2 * 86_400_000);
       if (said === "yield") throw new PostponeError(1);
       if (said !== "ack") throw said === "panic" ? Object.create(null) : new Error(said);
     },
-    { concurrency: call.concurrency, signal: stop.signal, drain: call.drain_ms },
+    { concurrency: call.concurrency, signal: stop.signal, drain: call.default_drain ? undefined : (call.drain_ms ?? 0) },
   );
   return { warnings };
 }
 
 async function make(addresses: string, call: Call): Promise<CallResult> {
-  const client = clients.get(addresses) ?? new Client(addresses, { logger });
-  clients.set(addresses, client);
+  const client = sharedClient(addresses);
   const { timeout_ms: timeout, subjects, prefixes, from, wait, name = "", subject = "" } = call;
   const selection = { subjects, prefixes, from, skipExpired: call.skip_expired, expiredThrough: call.expired_through };
   switch (call.call) {
@@ -124,7 +138,7 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
       const batches: CallResult[][] = [];
       for await (const batch of client.followBatches({ subjects }, { resumeToken: call.resume_token, signal: AbortSignal.timeout(timeout) })) {
         batches.push(batch.operations.map(view));
-        if (batches.flat().length >= (call.count ?? 0)) return { batches, resume_token: batch.resumeToken };
+        if (batches.flat().length >= (call.count ?? 0)) return { batches, resume_token: batch.resumeToken, through: batch.searchedThrough };
       }
       return { error: "TIMED_OUT" };
     }
@@ -180,7 +194,7 @@ export async function answer(addresses: string, call: Call): Promise<CallResult>
     return await make(addresses, call);
   } catch (error) {
     if (!(error instanceof RaftlogError)) throw error;
-    if (error instanceof ExpiredError) return { error: error.reason, expired: error.expiredThrough };
+    if (error instanceof ExpiredError) return { error: error.reason, message: error.message, expired: error.expiredThrough };
     return { ...error.details, error: error.reason, message: error.message, appended: error instanceof AppendError ? error.appended : null };
   }
 }

@@ -4,10 +4,12 @@
 import { createInterface } from "node:readline";
 
 import { openPage } from "./browser.js";
-import { type CallResult, answer, type Call } from "./calls.js";
+import { type CallResult, answer, type Call, sharedClient } from "./calls.js";
 
 const addresses = process.argv.at(-1) ?? "";
 const page = process.argv[2] === "--browser" ? await openPage(Number(process.argv[3])) : undefined;
+// Unusable credentials end the driver at its start.
+if (!page) sharedClient(addresses);
 for await (const line of createInterface(process.stdin)) {
   const call = JSON.parse(line) as Call & { id: number };
   const answered = page ? (page.call("calls", "answer", addresses, call) as Promise<CallResult>) : answer(addresses, call);

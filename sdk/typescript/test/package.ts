@@ -28,8 +28,10 @@ await test("the package", async (t) => {
     run(join(TOOLS, ".bin/jest"), "--runInBand", "--cacheDirectory", join(cwd, "cache"));
   });
 
-  await t.test("works with tsc --module commonjs", () => {
-    run(join(TOOLS, ".bin/tsc"), "--module", "commonjs", "--strict", "--skipDefaultLibCheck", "--typeRoots", join(TOOLS, "@types"), "--types", "node", "main.ts");
+  await t.test("works with tsc --module commonjs, and the defaults of TypeScript 5", () => {
+    const defaults = ["--target", "es5", "--moduleResolution", "node10", "--ignoreDeprecations", "6.0"];
+    const types = ["--strict", "--skipDefaultLibCheck", "--typeRoots", join(TOOLS, "@types"), "--types", "node"];
+    run(join(TOOLS, ".bin/tsc"), "--module", "commonjs", ...defaults, ...types, "main.ts");
     assert.equal(run(process.execPath, "main.js"), "function function");
   });
 

@@ -12,26 +12,42 @@ import { Warnings } from "../src/warnings.js";
 
 const problem = (status: number, reason: string): Response => Response.json({ reason }, { status, headers: { "retry-after": "1" } });
 
-await test("each attempt has a new number, and version 0.3.0 gets no body until it is upgraded", async () => {
-  const lease = { token: "t", subject: "b", attempt: 1, operations: [] };
+await test("each attempt has a new number, and names the last that was answered", async () => {
+  const lease = { token: "t", subject: "b", attempt: 1, postponements: 0, lease_timeout: "1h", operations: [] };
   const answers = [
     problem(503, "NO_LEADER"),
     Response.json({ leases: [] }),
-    problem(400, "INVALID_REQUEST"),
     Response.json({ leases: [lease] }),
-    Response.json({ leases: [{ ...lease, lease_timeout: "1h" }] }),
     problem(404, "NO_SUCH_CONSUMER"),
   ];
   const bodies: unknown[] = [];
   const fetch = (url: string, { body }: RequestInit): Promise<Response> => {
     if (!url.includes("/pull")) return Promise.resolve(Response.json({ lease_timeout: "1h", lost: [] }));
-    bodies.push(body && JSON.parse(body as string));
+    bodies.push(JSON.parse(body as string));
     return Promise.resolve(answers.shift() ?? Response.error());
   };
   const worker = new Client("a:1", { fetch }).consume("a", { start: "new", prefixes: ["b"] }, () => undefined, { concurrency: 1 });
   await assert.rejects(worker, { reason: "NO_SUCH_CONSUMER" });
   const body = (number: number, last: number): object => ({ subjects: [], prefixes: ["b"], number, last_answered: last });
-  assert.deepEqual(bodies, [body(1, 0), body(2, 0), body(3, 2), undefined, undefined, body(4, 2)]);
+  assert.deepEqual(bodies, [body(1, 0), body(2, 0), body(3, 2), body(4, 3)]);
+});
+
+await test("a worker that fails by itself ends its waiting pull with a closing pull", async () => {
+  const operation = { index: 1, id: "1-0", time: null, subject: "b", headers: {}, submitter: "", data: "x" };
+  const lease = { token: "t", subject: "b", attempt: 1, postponements: 0, lease_timeout: "1h", operations: [operation] };
+  const pulls: unknown[] = [];
+  let noteWaitingPull = (): void => undefined;
+  const pullWaits = new Promise<void>((resolve) => (noteWaitingPull = resolve));
+  const fetch = (url: string, { body, signal }: RequestInit): Promise<Response> => {
+    if (!url.includes("/pull")) return Promise.resolve(Response.json({ lease_timeout: "1h", lost: [] }));
+    const count = pulls.push(JSON.parse(body as string));
+    if (count !== 2) return Promise.resolve(Response.json({ leases: count === 1 ? [lease] : [] }));
+    noteWaitingPull();
+    return new Promise((_, reject) => signal?.addEventListener("abort", () => reject(new Error("aborted"))));
+  };
+  const makeGenerator = (): Promise<unknown> => pullWaits.then(function* () {});
+  await assert.rejects(new Client("a:1", { fetch }).consume("a", { start: "new" }, makeGenerator, { concurrency: 2 }), /generator/);
+  assert.deepEqual(pulls.at(-1), { number: 3, last_answered: 1 });
 });
 
 await test("the delay is rounded up, and travels in pulls", async () => {

@@ -163,13 +163,4 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
       assert.deepEqual(nodes.next, []);
     }
   },
-
-  async "a worker does not pull unless the cluster has taken its attempt timeout, its delay and its limits"({ nodes, call }) {
-    nodes.begin();
-    has(await call({ call: "consume", name: "old", concurrency: 1, attempt_timeout_ms: 1_000 }), { error: "FEATURE_UNAVAILABLE" });
-    has(await call({ call: "consume", name: "old", concurrency: 1, delay_ms: 0.1 }), { error: "FEATURE_UNAVAILABLE" });
-    has(await call({ call: "consume", name: "old", concurrency: 1, max_leases: 1 }), { error: "FEATURE_UNAVAILABLE" });
-    has(await call({ call: "consume", name: "old", concurrency: 1, max_rate: "1/h" }), { error: "FEATURE_UNAVAILABLE" });
-    assert.equal(nodes.requests, 0);
-  },
 };

@@ -1,4 +1,4 @@
-// Traces, with the SDK of OpenTelemetry. RAFT_TEST_LEVEL_4 says that RAFTCTL is of version 0.3.0.
+// Traces, with the SDK of OpenTelemetry.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -9,7 +9,6 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@
 import { Client, type Handler } from "../src/index.js";
 import { startDevServer } from "../src/testing.js";
 
-const IS_OLD = "RAFT_TEST_LEVEL_4" in process.env;
 const PARENT = { traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01` };
 const CONTEXT = { ...PARENT, tracestate: "shop=1" };
 
@@ -24,7 +23,7 @@ async function stored(subject: string): Promise<Record<string, string>[]> {
   return (await client.read({ subjects: [subject] })).operations.map(({ headers }) => headers);
 }
 
-await test("an append stores what fits", { skip: IS_OLD }, api.context.bind(incoming, async () => {
+await test("an append stores what fits", api.context.bind(incoming, async () => {
   const many = (length: number): Record<string, string> => Object.fromEntries(Array.from({ length }, (_, number) => [`h${number}`, "x"]));
   const cases: [Record<string, string>, object][] = [
     [Object.freeze({ type: "paid" }), CONTEXT],
@@ -43,10 +42,10 @@ await test("a key is repeated from another span", api.context.bind(incoming, asy
   const append = (): Promise<unknown> => client.append({ data: "x", subject: "key" }, { idempotencyKey: "key" });
   await append();
   await tracer.startActiveSpan("retry", append);
-  assert.deepEqual(await stored("key"), [IS_OLD ? {} : CONTEXT]);
+  assert.deepEqual(await stored("key"), [CONTEXT]);
 }));
 
-await test("each handler continues the trace of its operation", { skip: IS_OLD }, api.context.bind(incoming, async () => {
+await test("each handler continues the trace of its operation", api.context.bind(incoming, async () => {
   const checkout = await tracer.startActiveSpan("checkout", (span) => client.append({ data: "traced", subject: "in" }).then(() => span));
   await server.client.append({ data: "plain", subject: "in" });
   await client.append({ data: "last", subject: "in", headers: { traceparent: "broken" } });
@@ -63,7 +62,7 @@ await test("each handler continues the trace of its operation", { skip: IS_OLD }
   assert.deepEqual(parents, spans.map((span) => [span.spanContext().traceId, span.spanContext().spanId]));
 }));
 
-await test("a trace passes through the log under a propagator of another format", { skip: IS_OLD }, async () => {
+await test("a trace passes through the log under a propagator of another format", async () => {
   api.propagation.disable();
   api.propagation.setGlobalPropagator({ inject: (_, carrier, setter) => setter.set(carrier, "b3", "1"), extract: (it) => it, fields: () => ["b3"] });
   const invalid = api.trace.setSpanContext(incoming, api.INVALID_SPAN_CONTEXT);

@@ -12,7 +12,7 @@ use raftlog_client::{APPEND_OPERATIONS_MAX, Append, Client, Endpoint, NewOperati
 use raftlog_proto::v1::{NodeStatus, Role};
 
 use crate::{
-    flags::operation,
+    flags::{CommonBenchFlags, operation},
     server::{BenchServers, PortPurpose, flag},
 };
 
@@ -26,11 +26,31 @@ const SUBMISSIONS: usize = 8;
 const EXECUTION_STEP: u64 = 1_000_000;
 
 /// Flags in addition to those that form a cluster.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ExtraServerFlags {
     pub(crate) node: Vec<OsString>,
     /// The flags of each member's replicator, in order; may be empty.
     pub(crate) replicators: Vec<Vec<OsString>>,
+    /// Whether each node reaches its replicator with TLS.
+    pub(crate) feeds_with_tls: bool,
+}
+
+impl ExtraServerFlags {
+    /// The flags with which `programs` keep every event, and have schedules, expiry and erasure. Only the baseline gets any, because the last
+    /// release needs them.
+    pub(crate) fn keeping_history(common: &CommonBenchFlags, programs: &Path, members: u16) -> Self {
+        let mut flags = Self {
+            replicators: vec![Vec::new(); members.into()],
+            ..Self::default()
+        };
+        if common.baseline.as_deref() == Some(programs) {
+            flags.node.push("--retain-all".into());
+            for replicator in &mut flags.replicators {
+                replicator.extend(["--retain-all".into(), flag("executor", "none")]);
+            }
+        }
+        flags
+    }
 }
 
 /// A running cluster, which stops when it is dropped.
@@ -67,6 +87,11 @@ impl BenchCluster {
         let node = format!("{NODE}{member}");
         let replicator = format!("{REPLICATOR}{member}");
         let feed = servers.address(PortPurpose::Internal, member);
+        let scheme = if self.flags.feeds_with_tls {
+            "https"
+        } else {
+            "http"
+        };
         let peers: Vec<String> = servers
             .members()
             .map(|peer| format!("{peer}={}", servers.address(PortPurpose::Clients, peer)))
@@ -75,7 +100,7 @@ impl BenchCluster {
             flag("id", member),
             flag("listen", servers.address(PortPurpose::Clients, member)),
             flag("peer", peers.join(",")),
-            flag("replicator", format_args!("http://{feed}")),
+            flag("replicator", format_args!("{scheme}://{feed}")),
             flag("http-listen", servers.address(PortPurpose::NodeHttp, member)),
             flag("data-dir", servers.directory().join(&node).display()),
         ];

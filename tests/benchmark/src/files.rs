@@ -32,7 +32,7 @@ pub(crate) fn files_below(directory: &Path) -> impl Iterator<Item = DirEntry> {
 pub(crate) fn bytes(directory: &Path, prefix: &str) -> u64 {
     let chosen = files_below(directory).filter(|file| file.file_name().to_string_lossy().starts_with(prefix));
     chosen
-        .filter_map(|file| file.metadata().ok())
+        .filter_map(|file| file.path().metadata().ok())
         .map(|file| file.blocks() * BLOCK_BYTES)
         .sum()
 }
@@ -79,7 +79,7 @@ impl ChunkFileListing {
             let name = file.file_name().to_str()?;
             let (first, last) = name.strip_prefix("chunk-")?.split_once('-')?;
             let [first, last] = [first, last].map(|digits| u64::from_str_radix(digits, 16).ok());
-            Some(((first?, last?), file.metadata().ok()?))
+            Some(((first?, last?), file.path().metadata().ok()?))
         });
         Self(chunks.collect())
     }

@@ -41,9 +41,9 @@ enum BenchCommand {
     Commands(commands::EventSourcingBenchArgs),
     /// Commits per second, their latency, their disk space, and the CPU time of each role
     Speed(speed::ThroughputBenchArgs),
-    /// How reads by subject, memory and restarts depend on the length of a log with --retain-all
+    /// How reads by subject, memory and restarts depend on the length of a log
     History(history::HistoryBenchArgs),
-    /// The disk space of JSON orders with --retain-all, and the cost of writing, reading, copying and restoring them
+    /// The disk space of JSON orders, and the cost of writing, reading, copying and restoring them
     Storage(storage::StorageBenchArgs),
     /// Disk space, memory, commits and reads of a member whose jobs expire, next to one that keeps them
     Expiry(expiry::ExpiryBenchArgs),

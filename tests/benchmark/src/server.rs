@@ -92,6 +92,7 @@ pub(crate) struct BenchServers {
     directory: TempDir,
     ports: ReservedPorts,
     members: u16,
+    keeps_output: bool,
 }
 
 impl BenchServers {
@@ -121,7 +122,13 @@ impl BenchServers {
             directory,
             ports: ReservedPorts::claim(),
             members,
+            keeps_output: false,
         })
+    }
+
+    /// Writes the standard output of the servers that start from now on to files, so that printing costs what it costs a user.
+    pub(crate) fn keep_output(&mut self) {
+        self.keeps_output = true;
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -142,7 +149,7 @@ impl BenchServers {
         format!("127.0.0.1:{}", self.port(purpose, member))
     }
 
-    /// Starts a server. Its standard error goes to a log of its name, and its standard output nowhere.
+    /// Starts a server. Its standard error goes to a log of its name, and its standard output nowhere, unless that is kept.
     pub(crate) fn start(
         &mut self,
         name: String,
@@ -167,8 +174,13 @@ impl BenchServers {
             command.envs(std::env::var_os(variable).map(|value| (variable, value)));
         }
         // Appends, as the server may be restarted.
-        let stderr = File::options().create(true).append(true).open(&log)?;
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
+        let open = |file: &Path| File::options().create(true).append(true).open(file);
+        let stdout = if self.keeps_output {
+            open(&log.with_extension("out"))?.into()
+        } else {
+            Stdio::null()
+        };
+        command.stdin(Stdio::null()).stdout(stdout).stderr(open(&log)?);
         let child = command.process_group(0).spawn();
         let child =
             child.with_context(|| format!("cannot start {name}, {}", command.get_program().display()))?;

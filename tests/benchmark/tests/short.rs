@@ -62,11 +62,11 @@ async fn speed_reports_the_work_of_each_role() {
         "unary | µs of all followers per operation",
         "executed | operations/s",
         "sdk | MiB on disk per member",
-        "retain-all / sdk | operations/s",
-        "retain-all | bytes on disk per member and operation",
+        "subjects / sdk | operations/s",
+        "subjects | bytes on disk per member and operation",
     ];
     expect_rows(
-        &format!("speed --cases sdk,retain-all,unary,executed --members 3 {SHORT}"),
+        &format!("speed --cases sdk,subjects,unary,executed --members 3 {SHORT}"),
         &rows,
     )
     .await;
@@ -148,6 +148,16 @@ async fn commands_are_compared_with_postgresql_and_jetstream() {
     expect_rows(
         &format!("commands {chosen} --subjects 100 --long-events 1500 {SHORT}"),
         &rows,
+    )
+    .await;
+}
+
+#[test_support::test]
+async fn commands_with_tls_and_tokens_are_compared_with_plaintext() {
+    requirements::binary("go");
+    expect_rows(
+        &format!("commands --systems raftlog,raftlog-closed --rows commands --subjects 100 {SHORT}"),
+        &["raftlog-closed, 100 subjects / raftlog, 100 subjects | commands/s"],
     )
     .await;
 }

@@ -298,6 +298,41 @@ tests:
         eval_time: 27m
         exp_samples: [{labels: '{alertname="RaftDiskNearlyFull"}', value: 1}]
 
+  - name: the volume of a replicator alone is nearly full
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_disk_bytes{raftcluster="demo", instance="host-1:8001"}', values: '1000x20'}
+      - {series: 'raftlog_node_disk_free_bytes{raftcluster="demo", instance="host-1:8001"}', values: '900x20'}
+      - {series: 'raftlog_replicator_disk_bytes{raftcluster="demo", instance="host-1:9001"}', values: '1000x20'}
+      - {series: 'raftlog_replicator_disk_free_bytes{raftcluster="demo", instance="host-1:9001"}', values: '50x20'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="RaftDiskNearlyFull", instance="host-1:9001"}', value: 1}]
+
+  - name: nodes forecast when their disks are full
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_disk_time_left_seconds{raftcluster="demo", pod="hours"}', values: '7000-60x70'}
+      - {series: 'raftlog_node_disk_time_left_seconds{raftcluster="demo", pod="days"}', values: '200000-60x70'}
+      - {series: 'raftlog_node_disk_time_left_seconds{raftcluster="demo", pod="weeks"}', values: '2000000-60x70'}
+      - {series: 'raftlog_node_disk_time_left_seconds{raftcluster="demo", pod="burst"}', values: '600 500 400 Inf Inf Inf Inf Inf'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: RaftDiskFullSoon
+        exp_alerts:
+          - exp_labels: {raftcluster: demo, pod: hours, severity: critical}
+            exp_annotations:
+              summary: The disk of hours will be full within two hours
+              description: >-
+                The disk of hours, a node of cluster demo, will be full in 1h 50m 40s at the present rate. Grow its volume, let old events
+                expire, or cap the history.
+              runbook_url: docs/runbooks.md#raftdiskfullsoon
+    promql_expr_test:
+      - expr: count by (pod) (ALERTS{alertstate="firing", alertname="RaftDiskFillingUp"})
+        eval_time: 61m
+        exp_samples: [{labels: '{pod="hours"}', value: 1}, {labels: '{pod="days"}', value: 1}]
+
   # The host without the label pod keeps an alert for each process.
   - name: the node and the replicator of a pod have the same problems
     interval: 1m
@@ -416,6 +451,7 @@ tests:
       - {series: 'raftlog_replicator_executor_info{raftcluster="a", pod="1", executor="http", execute_on="every-node"}', values: '1x40'}
       - {series: 'raftlog_replicator_executor_info{raftcluster="b", pod="0", executor="log", execute_on="leader"}', values: '1x40'}
       - {series: 'raftlog_replicator_executor_info{raftcluster="b", pod="1", executor="log", execute_on="leader"}', values: '1x40'}
+      - {series: 'raftlog_replicator_executor_info{raftcluster="b", pod="2", executor="none", execute_on="leader"}', values: '1x40'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
       - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
@@ -685,6 +721,11 @@ tests:
       - {series: 'raftlog_node_retain_all{raftcluster="changed", instance="host-3:8001"}', values: '0x5 1x14'}
       - {series: 'raftlog_node_retain_all{raftcluster="cache", instance="host-4:8001"}', values: '0x20'}
       - {series: 'raftlog_replicator_retain_all{raftcluster="cache", instance="host-4:9001"}', values: '0x20'}
+      - {series: 'raftlog_node_feature_level_supported{raftcluster="mixed", instance="host-1:8001"}', values: '7x20'}
+      - {series: 'raftlog_node_retain_all{raftcluster="half-upgraded", instance="host-5:8001"}', values: '1x20'}
+      - {series: 'raftlog_node_feature_level_supported{raftcluster="half-upgraded", instance="host-5:8001"}', values: '7x20'}
+      - {series: 'raftlog_node_retain_all{raftcluster="half-upgraded", instance="host-6:8001"}', values: '0x20'}
+      - {series: 'raftlog_node_feature_level_supported{raftcluster="half-upgraded", instance="host-6:8001"}', values: '6x20'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
       - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})

@@ -24,6 +24,6 @@ tests:
             exp_annotations:
               summary: The disk of store will be full within four days
               description: >-
-                The disk of store, a node of cluster demo, has 2kiB free, which lasts less than four days at the recent rate. Enlarge its
-                volume.
+                The disk of store, a node of cluster demo, will be full in 2d 20h 16m 0s at the present rate. Grow its volume, let old
+                events expire, or cap the history.
               runbook_url: docs/runbooks.md#raftdiskfillingup

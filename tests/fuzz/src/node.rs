@@ -3,7 +3,7 @@
 //!
 //! The lower five bits of a chunk's kind select the event, and the next bit selects the other member that
 //! sends it. 0x40 delays the work of the disk. The first byte of the input selects the number of voters, 1 to
-//! 3; with 0x40 the node retains all operations, and with 0x80 it belongs to no cluster.
+//! 3; with 0x40 the node has `--retain-all`, and with 0x80 it belongs to no cluster.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -183,6 +183,7 @@ fn config(retain_all: bool) -> NodeConfig {
         peer_address: address(MEMBER_ME),
         client_address: address(MEMBER_ME),
         initial_peers: BTreeMap::new(),
+        formation_wait: Duration::ZERO,
         was_removed: false,
         election_timeout_min: Duration::from_millis(1_500),
         election_timeout_max: Duration::from_secs(3),
@@ -193,7 +194,6 @@ fn config(retain_all: bool) -> NodeConfig {
         },
         lease_reads: true,
         supports: FeatureLevelRange::default(),
-        feature_level_delay: Duration::ZERO,
         bootstrap_wait: Duration::ZERO,
         expiry: raftlog_core::ExpiryPolicy::default(),
         retain_all,

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use raftlog_application::attributes::OperationAttributes;
 use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorPlacement, ExecutorRequest};
-use raftlog_history::{OperationRecord, ReplicatorLogConfig, RetentionLimits};
+use raftlog_history::{OperationRecord, ReplicatorLogConfig};
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::RetentionCap;
 use raftlog_replicator::core::{
     LogOperation, OperationFetchId, ReadIndexId, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
     ReplicatorCoreEvent, ReplicatorStreamId, ToReplicator,
@@ -125,11 +126,11 @@ fn config(execute_on: ExecutorPlacement) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             segment_bytes: Some(2 << 20),
-            retention: RetentionLimits {
+            cap: Some(RetentionCap {
                 operations: Some(1_000),
                 age: Some(Duration::from_secs(60)),
                 bytes: None,
-            },
+            }),
             ..ReplicatorLogConfig::new(1)
         },
         execution: ExecutionConfig {

@@ -5,7 +5,7 @@ use std::thread;
 use serde_json::Value;
 
 use crate::command::{run, try_run, try_run_with};
-use crate::requirements::ImagesUnderTest;
+use crate::requirements::{self, ImagesUnderTest, PREVIOUS_COMMIT};
 use crate::sharing::{CRD_FILE, CRD_NAME, KubeClusterPermit, unique_namespace};
 
 /// The name of the Helm release.
@@ -52,31 +52,38 @@ impl OperatorInstallation {
         installation
     }
 
-    /// Installs the chart of an earlier commit with other values, while no other test runs. [`OperatorInstallation::set`] upgrades it.
+    /// Installs the chart and the images of the previous release, while no other test runs. [`OperatorInstallation::set`] upgrades it.
     ///
     /// # Panics
-    /// When the checkout lacks the commit, or the installation fails.
-    pub fn of_commit(test: &str, images: &ImagesUnderTest, commit: &str, values: &[&str]) -> Self {
+    /// When the checkout lacks its commit, or the installation fails.
+    pub fn of_previous_release(test: &str, images: &ImagesUnderTest) -> Self {
+        requirements::previous_release(images);
         let installation = Self::prepare(test, images, KubeClusterPermit::exclusive());
-        installation.set_commit(commit, values);
+        installation.set_previous_release(&[]);
         installation
     }
 
-    /// Like [`OperatorInstallation::set`], with the chart of an earlier commit.
+    /// Like [`OperatorInstallation::set`], with the chart and the images of the previous release.
     ///
     /// # Panics
-    /// When the checkout lacks the commit, or helm fails.
-    pub fn set_commit(&self, commit: &str, values: &[&str]) {
+    /// When the checkout lacks its commit, or helm fails.
+    pub fn set_previous_release(&self, values: &[&str]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let chart = directory.path().join("chart.tgz").display().to_string();
         run(
             "git",
-            &["archive", "--output", &chart, &format!("{commit}:charts")],
+            &[
+                "archive",
+                "--output",
+                &chart,
+                &format!("{PREVIOUS_COMMIT}:charts"),
+            ],
         );
+        let of_images = requirements::previous_release(&self.images).values();
         self.run_helm(
             "helm",
             &["upgrade", RELEASE, &chart, "--install", "--wait"],
-            values,
+            &[&[of_images.as_str()], values].concat(),
         );
     }
 

@@ -6,6 +6,7 @@
 //! - [`sharing`] lets tests run at the same time, or alone.
 //! - [`installation`] installs the operator in a namespace that enforces restricted Pod Security, and removes it again.
 //!   [`raft_cluster`] is a RaftCluster in this namespace, and [`toolbox`] is a pod that runs raftctl.
+//! - [`application`] is a pod with the documented volume, beside which the SDKs run.
 //! - [`team`] is another namespace with a RaftConsumer and its endpoint.
 //! - [`terminal`] runs the commands of the manual, and [`printed`] finds those of messages and samples.
 //! - [`writer`] runs clients that write continuously. [`history`] checks their acknowledgements.
@@ -13,6 +14,7 @@
 //!   status of nodes meanwhile. [`output_collector`] collects the output of processes.
 //! - [`logs`] collects the logs of containers, and [`lines`] has the documented lines. [`report`] prints measurements.
 
+pub mod application;
 pub mod command;
 pub mod containers;
 pub mod cordon;

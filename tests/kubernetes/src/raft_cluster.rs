@@ -34,6 +34,13 @@ pub fn small_spec(replicas: u32) -> Value {
     })
 }
 
+/// A [`small_spec`] for tests whose clients have no identity, such as a toolbox without a token. They may do everything.
+pub fn open_spec(replicas: u32) -> Value {
+    let mut spec = small_spec(replicas);
+    spec["access"] = json!({"anonymous": ["admin"]});
+    spec
+}
+
 impl<'a> RaftClusterHandle<'a> {
     /// Creates a RaftCluster with a spec.
     ///

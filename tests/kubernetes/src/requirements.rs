@@ -4,6 +4,13 @@
 pub use test_support::requirements::{binary, go_binary, installed, skip};
 use test_support::variables;
 
+/// The commit of the previous release.
+pub const PREVIOUS_COMMIT: &str = include_str!("../../released/last").trim_ascii();
+/// The highest feature level of the previous release.
+pub const PREVIOUS_LEVEL: u64 = 6;
+/// The highest feature level of the images under test.
+pub const LATEST_LEVEL: u64 = 7;
+
 /// The variable with the configuration file of the cluster.
 const KUBECONFIG: &str = "KUBECONFIG";
 /// The variable with the images, which the Kubernetes nodes have or can pull.
@@ -11,7 +18,7 @@ const IMAGES: &str = "RAFT_TEST_IMAGES";
 /// The variable with the number of repetitions of a measurement.
 const ROUNDS: &str = "RAFT_TEST_ROUNDS";
 const IMAGES_EXAMPLE: &str =
-    "operator=raft-operator:0.5.0,node=raft-node:0.5.0,replicator=raft-replicator:0.5.0";
+    "operator=raft-operator:0.6.0-dev,node=raft-node:0.6.0-dev,replicator=raft-replicator:0.6.0-dev";
 
 /// The images under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,17 +31,7 @@ pub struct ImagesUnderTest {
     pub replicator: String,
     /// Another image with raft-node for upgrades, if any.
     pub node_next: Option<String>,
-    /// The image with raft-node of the first release, if any.
-    pub node_released: Option<String>,
-    /// The image with raft-replicator of the first release, if any.
-    pub replicator_released: Option<String>,
-    /// The images of the second release, 0.1.0 (93444da), if any.
-    pub second: Option<ReleaseImages>,
-    /// The images of the third release, 0.2.0, if any.
-    pub third: Option<ReleaseImages>,
-    /// The images of the fourth release, 0.3.0, if any.
-    pub fourth: Option<ReleaseImages>,
-    /// The images of the previous release, if any.
+    /// The images of [`PREVIOUS_COMMIT`], if any.
     pub previous: Option<ReleaseImages>,
     /// The image with the key-value store, if any.
     pub key_value: Option<String>,
@@ -80,11 +77,11 @@ impl ImagesUnderTest {
                 format!("{IMAGES} lists no image for {wanted}; give {IMAGES}={IMAGES_EXAMPLE}")
             })
         };
-        let release = |suffix: &str| {
+        let previous = || {
             Some(ReleaseImages {
-                operator: given(&format!("operator-{suffix}"))?,
-                node: given(&format!("node-{suffix}"))?,
-                replicator: given(&format!("replicator-{suffix}"))?,
+                operator: given("operator-previous")?,
+                node: given("node-previous")?,
+                replicator: given("replicator-previous")?,
             })
         };
         Ok(Self {
@@ -92,12 +89,7 @@ impl ImagesUnderTest {
             node: one("node")?,
             replicator: one("replicator")?,
             node_next: given("node-next"),
-            node_released: given("node-released"),
-            replicator_released: given("replicator-released"),
-            second: release("second"),
-            third: release("third"),
-            fourth: release("fourth"),
-            previous: release("previous"),
+            previous: previous(),
             key_value: given("key-value"),
             ledger: given("ledger"),
         })
@@ -121,11 +113,11 @@ pub fn image<'a>(name: &str, given: Option<&'a str>) -> &'a str {
     given.unwrap_or_else(|| skip(&format!("{IMAGES} lists no image for {name}")))
 }
 
-/// Returns the images of a release, or skips the test.
-pub fn release<'a>(suffix: &str, given: Option<&'a ReleaseImages>) -> &'a ReleaseImages {
-    given.unwrap_or_else(|| {
+/// Returns the images of the previous release, or skips the test.
+pub fn previous_release(images: &ImagesUnderTest) -> &ReleaseImages {
+    images.previous.as_ref().unwrap_or_else(|| {
         skip(&format!(
-            "{IMAGES} lacks operator-{suffix}, node-{suffix} or replicator-{suffix}"
+            "{IMAGES} lacks operator-previous, node-previous or replicator-previous"
         ))
     })
 }
@@ -151,8 +143,8 @@ mod tests {
     #[test]
     fn images_are_given_by_name() {
         let images = ImagesUnderTest::parse(IMAGES_EXAMPLE).unwrap();
-        assert_eq!(images.node, "raft-node:0.5.0");
-        assert_eq!(images.replicator, "raft-replicator:0.5.0");
+        assert_eq!(images.node, "raft-node:0.6.0-dev");
+        assert_eq!(images.replicator, "raft-replicator:0.6.0-dev");
         assert_eq!(images.node_next, None);
         let images = ImagesUnderTest::parse(&format!("{IMAGES_EXAMPLE},node-next=a:2")).unwrap();
         assert_eq!(images.node_next.as_deref(), Some("a:2"));

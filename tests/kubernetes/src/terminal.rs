@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
@@ -115,21 +114,12 @@ pub fn binaries() -> String {
     if let Some(directory) = std::env::var_os("RAFT_TEST_PROGRAMS") {
         return root().join(directory).display().to_string();
     }
-    let test = std::env::current_exe().expect("the test's own path");
-    let directory = test
-        .parent()
-        .and_then(Path::parent)
-        .expect("it is in target/PROFILE/deps");
-    let profile = match directory.file_name().and_then(|name| name.to_str()) {
-        Some("debug") | None => "dev",
-        Some(other) => other,
-    };
     let built = cargo::command()
-        .args(["build", "--workspace", "--bins", "--profile", profile])
+        .args(["build", "--workspace", "--bins", "--profile", &cargo::profile()])
         .current_dir(root())
         .status();
     assert!(built.is_ok_and(|status| status.success()), "see above");
-    directory.display().to_string()
+    cargo::profile_directory().display().to_string()
 }
 
 /// The blocks of commands below a heading, up to the next heading.

@@ -19,7 +19,8 @@ pub struct ToolboxPod<'a> {
 }
 
 impl<'a> ToolboxPod<'a> {
-    /// Starts the pod, on a certain Kubernetes node if `machine` is given, and waits until it is ready.
+    /// Starts the pod, on a certain Kubernetes node if `machine` is given, and waits until it is ready. It has no identity, so it
+    /// needs a cluster with an [`open_spec`](crate::raft_cluster::open_spec).
     ///
     /// # Panics
     /// When it does not start.

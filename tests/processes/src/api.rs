@@ -8,10 +8,11 @@ use raftlog_proto::error::reason_of;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{
-    GetLogStatusRequest, GetStatusRequest, NodeStatus, QueryRequest, QueryResponse, ReadRequest,
-    SubmitClientRequestRequest, SubmitClientRequestResponse,
+    ExportConsumersRequest, GetLogStatusRequest, GetStatusRequest, NodeStatus, QueryRequest, QueryResponse,
+    ReadRequest, SubmitClientRequestRequest, SubmitClientRequestResponse,
 };
 use raftlog_proto::{MESSAGE_BYTES_MAX, reason};
+use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
@@ -73,6 +74,13 @@ pub fn executed_index(status: &NodeStatus) -> u64 {
     replicator.map_or(0, |replicator| replicator.executed_index)
 }
 
+/// The first operation in the node's own log. Its replicator may have earlier ones.
+pub fn node_first_index(status: &NodeStatus) -> u64 {
+    status
+        .history
+        .map_or(status.first_index, |history| history.node_first_index)
+}
+
 /// Submits one operation without a session.
 ///
 /// # Errors
@@ -105,6 +113,14 @@ pub async fn submit_in_session(
         ..Default::default()
     };
     call(operations(port).submit_client_request(Request::new(request))).await
+}
+
+/// The request of a current archiver for the first page of the consumers.
+pub fn export_request() -> ExportConsumersRequest {
+    ExportConsumersRequest {
+        feature_level_max: FeatureLevel::LATEST.get().into(),
+        ..ExportConsumersRequest::default()
+    }
 }
 
 /// Sends a query to the executor through a node.

@@ -42,7 +42,7 @@ fn build() -> BTreeMap<String, PathBuf> {
             "--bins",
             "--message-format=json-render-diagnostics",
         ])
-        .args(flags_of_profile())
+        .args(["--profile", &cargo::profile()])
         .current_dir(workspace())
         .stderr(Stdio::inherit())
         .output()
@@ -70,19 +70,4 @@ pub fn workspace() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     root.canonicalize()
         .expect("the workspace is where it was compiled")
-}
-
-/// Cargo flags for the profile of the running test, which is part of its path:
-/// `target/[TRIPLE/]PROFILE/deps/main-HASH`.
-fn flags_of_profile() -> Vec<String> {
-    let test = std::env::current_exe().expect("the test's own path");
-    let profile = test
-        .parent()
-        .and_then(Path::parent)
-        .and_then(Path::file_name)
-        .and_then(|name| name.to_str());
-    match profile.unwrap_or("debug") {
-        "debug" => Vec::new(),
-        other => vec!["--profile".into(), other.into()],
-    }
 }

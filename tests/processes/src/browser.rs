@@ -159,6 +159,26 @@ impl HeadlessBrowser {
         }
     }
 
+    /// Touches the screen with a finger, at this distance in pixels from its left and its top.
+    pub async fn tap(&mut self, x: f64, y: f64) {
+        for (kind, points) in [("touchStart", json!([{"x": x, "y": y}])), ("touchEnd", json!([]))] {
+            self.call(
+                "Input.dispatchTouchEvent",
+                json!({"type": kind, "touchPoints": points}),
+            )
+            .await;
+        }
+    }
+
+    /// Moves the mouse to such a place.
+    pub async fn point_at(&mut self, x: f64, y: f64) {
+        self.call(
+            "Input.dispatchMouseEvent",
+            json!({"type": "mouseMoved", "x": x, "y": y}),
+        )
+        .await;
+    }
+
     /// Writes a PNG of the whole page, or of the part on the screen.
     ///
     /// # Panics

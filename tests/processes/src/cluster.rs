@@ -81,6 +81,27 @@ impl TestClusterConfig {
         self
     }
 
+    /// Adds flags for every replicator.
+    #[must_use]
+    pub fn with_replicator_flags(mut self, flags: &[&str]) -> Self {
+        self.replicator_flags
+            .extend(flags.iter().map(|&flag| flag.to_owned()));
+        self
+    }
+
+    /// Gives every node and replicator `--retain-all`, without which those of the last release drop events.
+    #[must_use]
+    pub fn with_retain_all(self) -> Self {
+        self.with_node_flags(&["--retain-all"])
+            .with_replicator_flags(&["--retain-all"])
+    }
+
+    /// Gives every replicator a cap of the default size. A member that lacks events then starts from a snapshot, and does not copy them.
+    #[must_use]
+    pub fn with_cap(self) -> Self {
+        self.with_replicator_flags(&["--retain-all=false"])
+    }
+
     /// Sets the election timeout and the heartbeat interval.
     pub fn with_timings(election_timeout: &str, heartbeat_interval: &str) -> Self {
         let flags = [
@@ -164,7 +185,7 @@ impl RestartableProcess {
     /// Runs the process on a host.
     #[must_use]
     pub fn on(mut self, host: Option<&LinuxNamespaceHost>) -> Self {
-        self.launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
+        self.launcher = host.map_or_default(|host| host.launcher.clone());
         self
     }
 
@@ -268,6 +289,16 @@ impl RestartableProcess {
         }
     }
 
+    /// Adds a flag from the next start on.
+    pub fn add_argument(&mut self, argument: &str) {
+        self.arguments.push(argument.to_owned());
+    }
+
+    /// Removes a flag from the next start on.
+    pub fn remove_argument(&mut self, argument: &str) {
+        self.arguments.retain(|other| other != argument);
+    }
+
     /// The data directory.
     pub fn directory(&self) -> &Path {
         &self.directory
@@ -365,6 +396,13 @@ impl TestCluster {
 
     /// Starts a new node and its replicator, which do not listen yet. Returns the node number.
     pub fn launch_new_node(&mut self) -> u32 {
+        let node = self.prepare_new_node();
+        self.start_all();
+        node
+    }
+
+    /// Prepares a new node and its replicator, and starts no process. Returns the node number.
+    pub fn prepare_new_node(&mut self) -> u32 {
         let node = self.nodes.keys().max().map_or(1, |last| last + 1);
         let location = self.directory.path();
         let options = &self.options;
@@ -375,7 +413,6 @@ impl TestCluster {
         let replicator = replicator_program(&self.ports, node, location, host, &options.replicator_flags);
         self.nodes.insert(node, program);
         self.replicators.insert(node, replicator);
-        self.start_all();
         node
     }
 
@@ -765,8 +802,7 @@ impl TestCluster {
         self.settled(nodes, api::read_log).await
     }
 
-    /// Like [`TestCluster::settled_logs`] for all replicators, whose logs may begin after operation 1: a replicator drops its
-    /// history when its disk is small or full.
+    /// Like [`TestCluster::settled_logs`] for all replicators, whose logs may begin after operation 1, as under a cap.
     pub async fn retained_logs(&self) -> BTreeMap<u32, Vec<ObservedReplicatorOperation>> {
         self.settled(&self.numbers(), api::read_retained).await
     }
@@ -907,6 +943,7 @@ fn node_program(
         format!("http://{}", ServiceAddress::from(replicator_port(ports, node))),
     ]);
     flags.extend(membership.map(str::to_owned));
+    flags.extend(insecure(host, more));
     flags.extend(more.iter().cloned());
     let name = format!("node{node}");
     let directory = location.join(format!("node{node}"));
@@ -931,11 +968,18 @@ fn replicator_program(
         "--http-listen".into(),
         listen(host, replicator_http_port(ports, node)),
     ]);
+    flags.extend(insecure(host, more));
     let number = node.to_string();
     flags.extend(more.iter().map(|flag| flag.replace("{node}", &number)));
     let name = format!("q4node{node}");
     let directory = location.join(format!("q4node{node}"));
     RestartableProcess::new(name, "raft-replicator", directory, flags).on(host)
+}
+
+/// On a separate host, a server is open to the test unless its flags have the directory of a closed cluster.
+fn insecure(host: Option<&LinuxNamespaceHost>, flags: &[String]) -> Option<String> {
+    let has_chosen = |flag: &String| flag.starts_with("--tls-dir") || flag.starts_with("--insecure");
+    (host.is_some() && !flags.iter().any(has_chosen)).then(|| "--insecure".to_owned())
 }
 
 fn reached_by_peers(host: Option<&LinuxNamespaceHost>, port: u16) -> String {

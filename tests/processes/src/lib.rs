@@ -5,7 +5,7 @@
 //!   kills remaining processes after a killed test run. [`cluster`] runs nodes and replicators together.
 //! - [`network`] gives every pod a separate host on a network that can be cut ([`links`]) and delayed ([`relay`]).
 //! - [`containers`] builds images and runs them. [`volume`] mounts disks that can be filled and frozen.
-//! - [`s3`] runs a real S3 server. [`released`] has the binaries of earlier versions.
+//! - [`s3`] runs a real S3 server. [`released`] has the binaries of the last release, and the data of every release.
 //! - [`streams`] submits as fast as possible, for the tests of memory.
 //! - [`machines`] runs state machines next to replicators: [`key_value`] stores and [`ledger`]s, each with clients and a
 //!   checker.
@@ -16,6 +16,7 @@
 //! - [`curl`] has clients of the HTTP API, and [`manual`] runs the examples of the manual.
 //! - [`drivers`] calls the SDKs of all languages in the same way.
 //! - [`secrets`] searches files for data that should be gone.
+//! - [`stranger`] makes every call on a port without credentials.
 //! - [`wait`] polls a condition until a deadline, or checks that it holds for a while. Tests do not sleep instead.
 
 pub mod accounts;
@@ -58,7 +59,9 @@ pub mod s3;
 pub mod secrets;
 pub mod seed;
 pub mod stateless;
+pub mod stranger;
 pub mod streams;
+pub mod tokens;
 pub mod typescript;
 pub mod volume;
 pub mod wait;

@@ -44,7 +44,7 @@ impl StateMachineProcesses {
                 .map_or(directory.path(), PathBuf::as_path);
             let data = location.join(format!("machine{node}"));
             let host = options.hosts.get(&node);
-            let mut launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
+            let mut launcher = host.map_or_default(|host| host.launcher.clone());
             let listen = url.replace("{node}", &node.to_string());
             launcher.extend([
                 "env".to_owned(),

@@ -93,10 +93,7 @@ impl LinuxNamespace {
     /// # Errors
     /// When this process may not enter it.
     pub fn enter_network(&self) -> Result<(), String> {
-        let file = format!("/proc/{}/ns/net", self.holder());
-        let namespace = File::open(&file).map_err(|error| format!("cannot open {file}: {error}"))?;
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
-            .map_err(|error| format!("cannot enter {file}: {error}"))
+        enter_network_of(self.holder())
     }
 
     /// Runs `command` in the namespaces with `stdin`, and returns its stdout.
@@ -135,6 +132,17 @@ impl Drop for LinuxNamespace {
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }
+}
+
+/// Like [`LinuxNamespace::enter_network`], for the network of any process.
+///
+/// # Errors
+/// When this process may not enter it.
+pub fn enter_network_of(process: u32) -> Result<(), String> {
+    let file = format!("/proc/{process}/ns/net");
+    let namespace = File::open(&file).map_err(|error| format!("cannot open {file}: {error}"))?;
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+        .map_err(|error| format!("cannot enter {file}: {error}"))
 }
 
 fn stderr_text(stderr: &[u8]) -> String {

@@ -167,6 +167,22 @@ pub fn runtime() -> Runtime {
         .expect("a runtime can be started")
 }
 
+/// Runs a test whose processes share a loopback interface that nothing else reaches. Skips the test if that is impossible.
+pub fn run_isolated(test: impl Future<Output = ()>) {
+    requirements::root("create network namespaces");
+    for tool in ["unshare", "nsenter", "ip"] {
+        requirements::binary(tool);
+    }
+    // Builds the binaries before this thread leaves the host's network.
+    crate::binaries::path("raft-node");
+    let namespace = LinuxNamespace::network().unwrap_or_else(|why| requirements::skip(&why));
+    let entered = namespace
+        .run(&["ip", "link", "set", "lo", "up"], "")
+        .and_then(|_| namespace.enter_network());
+    entered.unwrap_or_else(|why| requirements::skip(&why));
+    runtime().block_on(test);
+}
+
 fn disk(directory: &Path, node: u32) -> PathBuf {
     directory.join(format!("pod{node}"))
 }

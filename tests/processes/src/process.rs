@@ -299,6 +299,7 @@ fn prepare<A: AsRef<OsStr>>(
     for variable in ["PATH", "HOME", "TMPDIR"] {
         command.envs(std::env::var_os(variable).map(|value| (variable, value)));
     }
+    command.env("RAFT_THROWAWAY_CLUSTER", "true");
     command.envs(environment.iter().copied());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);

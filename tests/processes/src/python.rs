@@ -2,7 +2,6 @@
 
 use crate::binaries;
 use std::path::PathBuf;
-use std::process::Command;
 use test_support::requirements;
 
 /// A Python interpreter that can import the SDK.
@@ -11,51 +10,14 @@ pub struct PythonInterpreter {
     interpreter: PathBuf,
 }
 
-/// A version of grpcio.
-#[derive(Debug, Clone, Copy)]
-pub enum GrpcioVersion {
-    /// The version in Debian.
-    Oldest,
-    /// The version in `sdk/python/requirements-newest.txt`.
-    Newest,
-}
-
 impl PythonInterpreter {
-    /// The interpreter with this version, and with `sdk/python/requirements-settings.txt`. Skips the test without it.
-    pub fn with(grpcio: GrpcioVersion) -> Self {
-        let name = match grpcio {
-            GrpcioVersion::Oldest => "oldest",
-            GrpcioVersion::Newest => "newest",
-        };
-        let interpreter = requirements::installed(&format!("python_settings/{name}/bin/python"));
-        Self { interpreter }
-    }
-
-    /// Finds an interpreter, or skips the test. `RAFT_TEST_PYTHON` selects one.
+    /// The interpreter with `sdk/python/requirements-test.txt`. Skips the test without it. `RAFT_TEST_PYTHON` selects another.
     pub fn find() -> Self {
-        if let Some(interpreter) = std::env::var_os("RAFT_TEST_PYTHON") {
-            let interpreter = interpreter.into();
-            return Self { interpreter };
-        }
-        // The first interpreter on PATH may not be that of the system, for which the packages are installed.
-        let candidates = requirements::find_on_path("python3").into_iter();
-        let check =
-            "import sys, grpc.aio, google.protobuf.internal.builder; assert sys.version_info >= (3, 10)";
-        candidates
-            .chain(["/usr/bin/python3".into()])
-            .map(|interpreter| Self { interpreter })
-            .find(|python| python.succeeds(check))
-            .unwrap_or_else(|| {
-                requirements::skip(
-                    "no python3 has grpcio and protobuf: install python3-grpcio, or sdk/python",
-                )
-            })
-    }
-
-    /// Whether this code runs without an error.
-    pub fn succeeds(&self, code: &str) -> bool {
-        let output = Command::new(&self.interpreter).args(["-c", code]).output();
-        output.is_ok_and(|output| output.status.success())
+        let interpreter = std::env::var_os("RAFT_TEST_PYTHON").map_or_else(
+            || requirements::installed("python_tests/python/bin/python"),
+            PathBuf::from,
+        );
+        Self { interpreter }
     }
 
     /// The interpreter itself, which does not find the SDK of the checkout.

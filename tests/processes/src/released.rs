@@ -1,4 +1,4 @@
-//! The binaries of released versions, for tests of upgrades and rollbacks.
+//! The binaries of the last release and the data of every release, for tests of upgrades and rollbacks.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,76 +8,104 @@ use std::sync::{Mutex, PoisonError};
 
 use test_support::requirements;
 
+use crate::binaries;
 use crate::cluster::{TestCluster, TestClusterConfig};
 
 /// The directory that has each binary as `COMMIT/bin/NAME.xz`.
 const RELEASED: &str = "RAFT_TEST_RELEASED";
 
-/// A released version.
-#[derive(Debug, Clone, Copy)]
-pub enum ReleasedVersion {
-    /// The last commit of version 0.1.0, which has feature level 1.
-    V0_1,
-    /// Version 0.2.0, which has feature level 3.
-    V0_2,
-    /// Version 0.3.0, which has feature level 4.
-    V0_3,
-    /// Version 0.4.0, which has feature level 5.
-    V0_4,
-}
+/// The commit of the last release, which is version 0.5.0.
+pub const LAST_RELEASE: &str = include_str!("../../released/last").trim_ascii_end();
 
-impl ReleasedVersion {
-    pub(crate) fn commit(self) -> &'static str {
-        match self {
-            Self::V0_1 => "93444da",
-            Self::V0_2 => "5ddadeb2",
-            Self::V0_3 => "18241df4",
-            Self::V0_4 => "30e0d606",
-        }
-    }
-}
-
-/// The directory with the unpacked binaries of a version.
+/// The directory with the unpacked binaries of the last release.
 pub struct ReleasedBinaries(PathBuf);
 
 impl ReleasedBinaries {
     /// Unpacks `raft-node`, `raft-replicator`, `raftctl` and `key-value` next to the test binary, unless an earlier test has done so. Skips
     /// the test if the host does not have them.
-    pub fn unpack(version: ReleasedVersion) -> Self {
+    pub fn unpack() -> Self {
         static UNPACKING: Mutex<()> = Mutex::new(());
         let releases = std::env::var_os(RELEASED)
             .unwrap_or_else(|| requirements::skip(&format!("{RELEASED} is not set")));
         let test = std::env::current_exe().expect("the test's own path");
-        let directory = test.with_file_name(format!("released-{}", version.commit()));
+        let directory = test.with_file_name(format!("released-{LAST_RELEASE}"));
         let _turn = UNPACKING.lock().unwrap_or_else(PoisonError::into_inner);
         if !directory.exists() {
-            unpack_into(
-                &directory,
-                &Path::new(&releases).join(version.commit()).join("bin"),
-            );
+            unpack_into(&directory, &Path::new(&releases).join(LAST_RELEASE).join("bin"));
         }
         Self(directory)
     }
 
-    /// Starts an upgraded cluster that this version has created. It keeps this version's feature level, so it can still be rolled back.
-    pub async fn start_upgraded(&self, options: TestClusterConfig) -> TestCluster {
+    /// Gives a node and its replicator these binaries, from their next start on.
+    pub fn install(&self, cluster: &mut TestCluster, member: u32) {
+        cluster.node(member).install_from(&self.path("raft-node"));
+        cluster
+            .replicator(member)
+            .install_from(&self.path("raft-replicator"));
+    }
+
+    /// Prepares a cluster with these binaries, without starting it.
+    pub async fn prepare(&self, options: TestClusterConfig) -> TestCluster {
         let mut cluster = TestCluster::prepare(options).await;
-        for node in cluster.numbers() {
-            cluster.node(node).install_from(&self.path("raft-node"));
-            cluster
-                .replicator(node)
-                .install_from(&self.path("raft-replicator"));
+        for member in cluster.numbers() {
+            self.install(&mut cluster, member);
+        }
+        cluster
+    }
+
+    /// Starts a new cluster with these binaries, and waits until it has their highest feature level.
+    pub async fn start(&self, options: TestClusterConfig) -> TestCluster {
+        let mut cluster = self.prepare(options).await;
+        cluster.start_all();
+        cluster
+            .wait_for_all("the feature level of the release", |status| {
+                status.feature_level == status.feature_level_max
+            })
+            .await;
+        cluster.wait_until_ready().await;
+        cluster
+    }
+
+    /// Starts a cluster of these binaries that keeps its history and stays at feature level 4, and so writes the formats of that level.
+    pub async fn start_at_level_4(&self, options: TestClusterConfig) -> TestCluster {
+        let options = options
+            .with_retain_all()
+            .with_node_flags(&["--feature-level-delay=0"]);
+        let mut cluster = self.prepare(options).await;
+        // Without replicators, the founders stay at level 1. After a restart, they go beyond level 4 only by a command.
+        let members = cluster.numbers();
+        for &member in &members {
+            cluster.node(member).start();
+        }
+        cluster
+            .wait_for_all("the first entry", |status| status.commit_log_index > 0)
+            .await;
+        for &member in &members {
+            cluster.node(member).kill().await;
         }
         cluster.start_all();
-        for node in cluster.numbers() {
-            cluster
-                .wait_for(node, "the feature level of the release", |status| {
-                    status.feature_level == status.feature_level_max
-                })
-                .await;
+        for &member in &members {
+            cluster.wait_for_level(member, 4).await;
         }
+        cluster.wait_until_ready().await;
+        cluster
+    }
+
+    /// Starts an upgraded cluster that these binaries have created. It keeps their feature level, so it can still go back.
+    pub async fn start_upgraded(&self, options: TestClusterConfig) -> TestCluster {
+        let mut cluster = self.start(options).await;
         upgrade_at_once(&mut cluster).await;
         cluster
+    }
+
+    /// Kills all members, and starts them with these binaries.
+    pub async fn roll_back_at_once(&self, cluster: &mut TestCluster) {
+        cluster.kill_all().await;
+        for member in cluster.numbers() {
+            self.install(cluster, member);
+        }
+        cluster.start_all();
+        cluster.wait_until_ready().await;
     }
 
     /// Returns the path of a binary, such as `raft-node`.
@@ -110,13 +138,46 @@ fn unpack_into(directory: &Path, packed: &Path) {
     );
 }
 
+/// Gives a node and its replicator the binaries under test, from their next start on.
+pub fn install_current(cluster: &mut TestCluster, member: u32) {
+    cluster.node(member).install("raft-node");
+    cluster.replicator(member).install("raft-replicator");
+}
+
 /// Kills all members, and starts them with the binaries under test.
 pub async fn upgrade_at_once(cluster: &mut TestCluster) {
     cluster.kill_all().await;
-    for node in cluster.numbers() {
-        cluster.node(node).install("raft-node");
-        cluster.replicator(node).install("raft-replicator");
+    for member in cluster.numbers() {
+        install_current(cluster, member);
     }
     cluster.start_all();
     cluster.wait_until_ready().await;
+}
+
+/// The directories `tests/released/COMMIT` that have a file, such as `data.tar.xz`.
+pub fn releases_with(file: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(binaries::workspace().join("tests/released")).expect("it is checked in");
+    let mut releases: Vec<_> = entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|release| release.join(file).exists())
+        .collect();
+    assert!(!releases.is_empty(), "no release has {file}");
+    releases.sort();
+    releases
+}
+
+/// Unpacks stored data, such as `tests/released/COMMIT/data.tar.xz`. Skips the test without tar and xz.
+pub fn unpack_data(packed: &Path, directory: &Path) {
+    requirements::binary("xz");
+    let unpacked = Command::new(requirements::binary("tar"))
+        .args(["--extract", "--xz", "--no-same-owner", "--file"])
+        .arg(packed)
+        .current_dir(directory)
+        .status();
+    assert!(
+        unpacked.expect("tar starts").success(),
+        "cannot unpack {}",
+        packed.display()
+    );
 }

@@ -115,6 +115,13 @@ impl TestVolume {
         fill(self.path(), spare);
     }
 
+    /// Changes the size of a volume of [`TestVolume::mount`].
+    pub fn resize(&self, mebibytes: u32) {
+        let location = self.path().display().to_string();
+        let options = format!("remount,size={mebibytes}m");
+        run("mount", &["-o", &options, &location]).expect("a tmpfs can be resized");
+    }
+
     /// Frees the space that [`TestVolume::fill`] took.
     pub fn free_space(&self) {
         free_space(self.path());

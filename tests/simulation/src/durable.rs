@@ -45,10 +45,7 @@ impl SimOnDiskOperations {
         disk: &mut MemoryDisk,
         random: &mut ChaCha8Rng,
     ) -> anyhow::Result<Self> {
-        let config = ReplicatorLogConfig {
-            retain_all: true,
-            ..ReplicatorLogConfig::new(node)
-        };
+        let config = ReplicatorLogConfig::new(node);
         let (_, mut log, state) = without_bug(|| raftlog_history::open(&config, disk, random))?;
         let mut found = Self {
             after: state.base.index,

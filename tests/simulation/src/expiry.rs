@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::STEP_MAX;
 use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_proto::v1::consumer_start::At;
@@ -31,6 +32,8 @@ pub(crate) const NOTHING_MISSED: &str = "nobody misses an expired operation with
 pub(crate) struct ExpiryChecker {
     /// The latest rules by prefix, each with the time since when no earlier rule has been longer.
     rules: BTreeMap<String, (ExpiryRule, UnixMicros)>,
+    /// The leader's log time in the review that has led to the last proposal.
+    pub(crate) reviewed_at: UnixMicros,
     table: ReplicatedKvTable,
     pub(crate) consumers: BTreeMap<Arc<str>, StoredConsumer>,
     /// The operations that the workers of each consumer have acknowledged.
@@ -52,6 +55,10 @@ impl ExpiryChecker {
             format!("{record:?} at {at} follows {before:?}")
         })?;
         self.announce(record, log.time_of(at));
+        // Until an operation has taken its time, the leader's clock may follow a small step back.
+        let time = self
+            .reviewed_at
+            .clamp(log.time_of(at), log.time_of(at) + STEP_MAX);
         for (prefix, cutoff) in record
             .cutoffs
             .iter()
@@ -79,7 +86,7 @@ impl ExpiryChecker {
                 let rule = self
                     .rules
                     .get(prefix.strip_prefix(SCHEDULE_PREFIX).unwrap_or(prefix))
-                    .filter(|(_, since)| *since + GRACE <= log.time_of(at));
+                    .filter(|(_, since)| *since + GRACE <= time);
                 let needed = rule.and_then(|(rule, _)| {
                     if is_unfinished {
                         rule.at_latest()
@@ -87,7 +94,7 @@ impl ExpiryChecker {
                         Some(rule.after())
                     }
                 });
-                let age = log.time_of(at) - log.time_of(index);
+                let age = time - log.time_of(index);
                 check_invariant(needed.is_some_and(|needed| age >= needed), NOTHING_LOST, || {
                     format!(
                         "{at} expires operation {index} of {subject} at the age {age:?} by {rule:?}, with {:?}",

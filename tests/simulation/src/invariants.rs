@@ -20,7 +20,7 @@ use raftlog_time::UnixMicros;
 use crate::erasures::ErasureChecker;
 use crate::expiry::{self, ExpiryChecker};
 use crate::leader_execution::{LeaderExecutionChecker, ObservedExecutionProgress};
-use crate::machine::{RegisterMachineState, output, register_of};
+use crate::machine::{RegisterMachineState, TICK, output, register_of};
 use crate::schedules::{ScheduleChecker, is_firing_or_cursor};
 use crate::submissions::{SubmissionChecker, is_tick};
 use crate::violation::{InvariantResult, check_invariant};
@@ -79,8 +79,6 @@ struct ObservedRaftLog {
     applied_through: Option<(LogIndex, Term)>,
     /// The highest feature level that any version of this member has supported.
     supports: Option<FeatureLevel>,
-    /// Likewise for its replicators.
-    replicator_supports: Option<FeatureLevel>,
     /// The last entry that a snapshot replaces.
     base: LogIndex,
     /// Terms of the entries that were on disk before it became corrupt, until as many entries are on disk again. They still count as
@@ -175,6 +173,8 @@ struct ObservedExecutions {
     last: OperationIndex,
     /// Indexes of the snapshots that the replicator was offered. It may have restored any of them.
     offered: BTreeSet<OperationIndex>,
+    /// As a new member, it may have counted the operations up to here as executed.
+    skippable_through: OperationIndex,
     /// The highest operation index that its node has persisted, or has copied from another member.
     persisted: OperationIndex,
 }
@@ -237,29 +237,19 @@ impl InvariantChecker {
         log.supports = log.supports.max(Some(supports.max()));
     }
 
-    /// Records the highest feature level that the replicator of a member has reported.
-    pub fn runs_replicator(&mut self, member: MemberId, level: FeatureLevel) {
-        let log = self.logs.entry(member).or_default();
-        log.replicator_supports = log.replicator_supports.max(Some(level));
-    }
-
-    /// A leader raises the feature level only after every member, including learners and leaving voters, has run a node and a replicator
-    /// that support it.
+    /// A leader goes beyond the lowest level that serves only after every member, including learners and leaving voters, has run a version
+    /// that supports the new level.
     pub fn raised(
         &self,
         leader: MemberId,
         level: FeatureLevel,
         configuration: &MembershipConfig,
     ) -> InvariantResult {
-        let supports = |member| {
-            self.logs
-                .get(&member)
-                .and_then(|log| log.supports.min(log.replicator_supports))
-        };
+        let supports = |member| self.logs.get(&member).and_then(|log| log.supports);
         let mut members = configuration.members().iter().map(|member| member.id);
         let unsupporting = members.find(|&member| supports(member) < Some(level));
         check_invariant(
-            unsupporting.is_none(),
+            unsupporting.is_none() || level == FeatureLevel::SERVED_MIN,
             "all members support the feature level",
             || {
                 format!(
@@ -528,6 +518,13 @@ impl InvariantChecker {
                 "replicator {node} restores a snapshot up to index {index}, but only {committed} operations are committed"
             )
         })
+    }
+
+    /// Records that the executor of a new member need not get the operations up to `index`, which a snapshot covers.
+    pub fn may_skip(&mut self, node: NodeNumber, index: OperationIndex) -> InvariantResult {
+        let seen = self.executions.entry(node).or_default();
+        seen.skippable_through = seen.skippable_through.max(index);
+        self.restores(node, index)
     }
 
     /// A node copies only committed operations. Its replicator may execute them, although they are not on the node's disk.
@@ -888,11 +885,17 @@ impl InvariantChecker {
         index: OperationIndex,
         data: &[u8],
     ) -> InvariantResult {
-        self.may_execute(node, index, data)?;
+        self.may_execute(
+            node,
+            index,
+            self.operation(index)
+                .is_some_and(|operation| operation.data == data),
+        )?;
         let seen = self.executions.entry(node).or_default();
         let again = life > seen.incarnation && index >= OperationIndex(1) && index <= seen.last;
         let restored = index.checked_sub(1).is_some_and(|at| seen.offered.contains(&at));
-        let is_next = index == seen.last + 1 || restored || again;
+        let skipped = seen.last < index && index <= seen.skippable_through + 1;
+        let is_next = index == seen.last + 1 || restored || again || skipped;
         seen.offered.retain(|&at| at >= index);
         let last = std::mem::replace(&mut seen.last, index);
         seen.incarnation = life;
@@ -901,13 +904,9 @@ impl InvariantChecker {
         })
     }
 
-    fn may_execute(&self, node: NodeNumber, index: OperationIndex, data: &[u8]) -> InvariantResult {
-        let committed = self
-            .operation(index)
-            .is_some_and(|operation| operation.data == data);
-        check_invariant(committed, "only committed operations are executed", || {
-            let data = String::from_utf8_lossy(data);
-            format!("replicator {node} executes {data} at index {index}, but it is not committed there")
+    fn may_execute(&self, node: NodeNumber, index: OperationIndex, is_committed: bool) -> InvariantResult {
+        check_invariant(is_committed, "only committed operations are executed", || {
+            format!("replicator {node} executes an operation at index {index} that is not committed there")
         })?;
         let persisted = self
             .executions
@@ -920,6 +919,18 @@ impl InvariantChecker {
         )
     }
 
+    /// Whether a state machine gets a tick in the place of a committed operation, because the server has appended that for itself.
+    pub(crate) fn becomes_tick(&self, index: OperationIndex) -> bool {
+        let subject = self.submissions.subject_of(index);
+        subject.starts_with('$') && !matches!(subject, "$tick" | "$invalid-output")
+    }
+
+    /// The data that a state machine gets for a committed operation.
+    fn data_to_apply(&self, index: OperationIndex) -> Option<&[u8]> {
+        let data = &self.operation(index)?.data;
+        Some(if self.becomes_tick(index) { TICK } else { data })
+    }
+
     /// Exactly once: a state machine applies the next operation to a state that contains the operations up to `before`.
     pub fn applied(
         &self,
@@ -928,7 +939,7 @@ impl InvariantChecker {
         index: OperationIndex,
         data: &[u8],
     ) -> InvariantResult {
-        self.may_execute(node, index, data)?;
+        self.may_execute(node, index, self.data_to_apply(index) == Some(data))?;
         check_invariant(index == before + 1, "applied exactly once", || {
             format!("state machine {node} applies index {index} to its state at index {before}")
         })
@@ -945,14 +956,14 @@ impl InvariantChecker {
         })?;
         while self.states.len() as u64 <= state.applied.0 {
             let mut next = self.states.last().cloned().unwrap_or_default();
-            if let Some(operation) = (!self.states.is_empty())
-                .then(|| self.operation(next.applied + 1))
+            if let Some(data) = (!self.states.is_empty())
+                .then(|| self.data_to_apply(next.applied + 1))
                 .flatten()
             {
                 let index = next.applied + 1;
                 let time = self.submissions.time_of(index);
                 let is_output = self.submissions.is_output(index);
-                next.apply(index, &operation.data, time, is_output);
+                next.apply(index, data, time, is_output);
             }
             self.states.push(next);
         }
@@ -983,8 +994,8 @@ impl InvariantChecker {
             .through(applied)
             .rev()
             .find(|&index| {
-                self.operation(index)
-                    .is_some_and(|operation| register_of(&operation.data) == register)
+                self.data_to_apply(index)
+                    .is_some_and(|data| register_of(data) == register)
             })
             .unwrap_or_default();
         check_invariant(written == value, "linearizable reads", || {
@@ -1120,8 +1131,8 @@ impl InvariantChecker {
     }
 }
 
-/// With `--retain-all`, a log lacks no operation after `may_lack`.
-pub fn retains_all(
+/// Without a cap, a log lacks no operation after `may_lack`.
+pub fn history_is_complete(
     process: &str,
     number: NodeNumber,
     begins_after: OperationIndex,
@@ -1616,23 +1627,19 @@ mod tests {
 
     #[test]
     fn early_raise_of_the_feature_level_is_detected() {
-        let earlier = FeatureLevelRange::UNSTATED;
         let later = FeatureLevelRange::default();
-        for (node, replicator) in [(earlier, later), (later, earlier)] {
-            let mut seen = InvariantChecker::default();
-            let run = |seen: &mut InvariantChecker, id, node, replicator: FeatureLevelRange| {
-                seen.runs_version(member(id), node);
-                seen.runs_replicator(member(id), replicator.max());
-                violated(seen.raised(member(1), FeatureLevel::LATEST, &configuration()))
-            };
-            run(&mut seen, 1, later, later);
-            run(&mut seen, 2, later, later);
-            assert_eq!(
-                run(&mut seen, 3, node, replicator),
-                "all members support the feature level"
-            );
-            assert_eq!(run(&mut seen, 3, later, later), "nothing");
-        }
+        let mut seen = InvariantChecker::default();
+        let mut run = |id, version| {
+            seen.runs_version(member(id), version);
+            violated(seen.raised(member(1), FeatureLevel::LATEST, &configuration()))
+        };
+        run(1, later);
+        run(2, later);
+        assert_eq!(
+            run(3, FeatureLevelRange::PREVIOUS),
+            "all members support the feature level"
+        );
+        assert_eq!(run(3, later), "nothing");
     }
 
     #[test]
@@ -1733,7 +1740,7 @@ mod tests {
                 index: LogIndex(5),
                 term: Term(1),
             },
-            FeatureLevelRange::UNSTATED,
+            FeatureLevelRange::PREVIOUS,
             replicated_state(later, 3),
         );
         assert_eq!(violated(unknown), "the version supports the feature level");

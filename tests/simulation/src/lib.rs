@@ -51,14 +51,14 @@ mod submissions;
 mod violation;
 mod wall_clocks;
 
-pub use admin_scenario::SimRetainAllScenario;
+pub use admin_scenario::SimAdminScenario;
 pub use cluster::{CommitLatencyWorkload, SimCluster, SimRunOutcome};
 pub use consumers::{run_consumers, run_limited_consumers, run_managed_consumers, run_pooled_consumers};
 pub use delivery::run_delivery;
 pub use fault::SimFault;
 pub use latency_matrix::LatencyMatrix;
 pub use options::{SimOptions, SimRetentionMode};
-pub use overrides::SimOverrides;
+pub use overrides::{SimFurtherCluster, SimOverrides};
 pub use runner::{FailedSeed, SimRunsSummary, run_seeds};
 pub use seed::run_seed;
 pub use violation::{InvariantResult, InvariantViolation};

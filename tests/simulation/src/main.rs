@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use raftlog_planted::Bug;
 use simulation::coverage::CoveragePoint;
-use simulation::{InvariantViolation, SimOptions, SimOverrides, SimRunsSummary, run_seed, run_seeds};
+use simulation::{
+    InvariantViolation, SimFurtherCluster, SimOptions, SimOverrides, SimRunsSummary, run_seed, run_seeds,
+};
 
 /// Simulates clusters with injected faults, and checks their invariants.
 #[derive(Debug, Parser)]
@@ -27,14 +29,17 @@ struct SimulatorArgs {
     /// Also print the messages between nodes.
     #[arg(long, requires = "seed")]
     messages: bool,
+    /// Run only a cluster in which an administrator follows a scenario, and for every seed.
+    #[arg(long, group = "only")]
+    scenarios: bool,
     /// Run only a cluster with erasures, and for every seed.
-    #[arg(long)]
+    #[arg(long, group = "only")]
     erasures: bool,
     /// Run only a cluster with expiry, and for every seed.
-    #[arg(long, conflicts_with = "erasures")]
+    #[arg(long, group = "only")]
     expiry: bool,
     /// Run only a cluster with schedules, and for every seed.
-    #[arg(long, conflicts_with_all = ["erasures", "expiry"])]
+    #[arg(long, group = "only")]
     schedules: bool,
     /// Disable these faults.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
@@ -99,14 +104,15 @@ fn main() -> ExitCode {
 
 fn overrides(flags: &SimulatorArgs) -> Result<SimOverrides, String> {
     let mut variation = SimOverrides::default();
-    if flags.erasures {
-        variation.only_erasures();
-    }
-    if flags.expiry {
-        variation.only_expiry();
-    }
-    if flags.schedules {
-        variation.only_schedules();
+    for (is_chosen, cluster) in [
+        (flags.scenarios, SimFurtherCluster::Scenarios),
+        (flags.erasures, SimFurtherCluster::Erasures),
+        (flags.expiry, SimFurtherCluster::Expiry),
+        (flags.schedules, SimFurtherCluster::Schedules),
+    ] {
+        if is_chosen {
+            variation.run_only(cluster);
+        }
     }
     for part in &flags.without {
         variation.disable_fault(part)?;

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
 use raftlog_core::NodeLimits;
+use raftlog_executors::ExecutorKind;
 use raftlog_planted::Bug;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_replicate_log::RetentionCap;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::admin_scenario::SimRetainAllScenario;
+use crate::admin_scenario::SimAdminScenario;
 use crate::fault::SimFault;
 use crate::latency_matrix::LatencyMatrix;
 
@@ -27,15 +29,28 @@ pub(crate) const OUTPUTS_MAX: usize = 3;
 /// Maximum size of an output in the log, or of the operation that replaces it.
 const OUTPUT_BYTES_MAX: usize = 96;
 
-/// How much history nodes and replicators keep.
+/// How much history the members keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SimRetentionMode {
-    /// Replicators have small segments, and drop them as soon as they can.
+    /// Replicators have small segments, and a cap that drops each chunk as soon as it can.
     Short,
-    /// Replicators keep a sixteenth of their volume.
+    /// Replicators have a cap without limits, for which they keep a sixteenth of their volume.
     Long,
-    /// As with `--retain-all`.
+    /// Replicators have no cap.
     All,
+}
+
+impl SimRetentionMode {
+    pub(crate) fn cap(self) -> Option<RetentionCap> {
+        match self {
+            Self::Short => Some(RetentionCap {
+                bytes: Some(0),
+                ..RetentionCap::default()
+            }),
+            Self::Long => Some(RetentionCap::default()),
+            Self::All => None,
+        }
+    }
 }
 
 /// The options of a run.
@@ -72,16 +87,16 @@ pub struct SimOptions {
     pub late_lookup_of: u32,
     /// Whether [`SimFault::WallClock`] affects any number of pods.
     pub many_wrong_clocks: bool,
-    /// How long all members support a higher feature level before it is raised.
-    pub feature_level_delay: Duration,
-    /// How long clients of a new cluster wait for its feature level.
+    /// How long the leader of a new cluster waits for all members and their replicators.
     pub founding_wait: Duration,
-    /// How much history nodes and replicators keep.
+    /// How much history the members keep.
     pub history: SimRetentionMode,
+    /// Whether the processes of a member without a cap have an explicit `--retain-all`.
+    pub retain_all: bool,
     /// The number of operations at which a chunk ends.
     pub chunk_operations: NonZeroU64,
     /// The steps of an administrator, in a run that is about history.
-    pub admin_scenario: Option<SimRetainAllScenario>,
+    pub admin_scenario: Option<SimAdminScenario>,
     /// Maximum number of operations at an executor. A low limit splits submissions.
     pub executing_max: usize,
     /// Maximum latency of a message.
@@ -114,8 +129,12 @@ pub struct SimOptions {
     pub bounds: NodeLimits,
     /// Maximum size of the unpersisted operations of a replicator.
     pub replicator_bytes_max: usize,
+    /// Whether the replicators have another executor than `none`.
+    pub has_executor: bool,
     /// Whether state machines execute the operations.
     pub state_machine: bool,
+    /// Whether a new one applies the whole history, as with `--replay`.
+    pub replays: bool,
     /// Whether they report their deadlines.
     pub timers: bool,
     /// Whether they report their outputs.
@@ -126,11 +145,11 @@ pub struct SimOptions {
     pub parks: bool,
     /// Whether the cluster has consumers.
     pub consumers: bool,
-    /// Whether operations are erased. The replicators then have the executor `none`.
+    /// Whether operations are erased. The replicators then have the executor `none` or `log`.
     pub erases: bool,
-    /// Whether operations expire. Such a run also erases, and has consumers of its own.
+    /// Whether operations expire. Such a run has consumers of its own, and also erases if its executor allows that.
     pub expires: bool,
-    /// Whether writers set schedules. Such a run also erases.
+    /// Whether writers set schedules. Such a run also erases if its executor allows that.
     pub schedules: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<SimFault, Duration>,
@@ -196,13 +215,13 @@ impl SimOptions {
             operations_max: bytes(one_of(&[8, 40, 40, 200])),
             late_lookup_of: u32::try_from(one_of(&[0, 2, 8])).expect("the value fits"),
             many_wrong_clocks: one_of(&[0, 0, 1]) == 1,
-            feature_level_delay: Duration::from_secs(one_of(&[0, 2, 20])),
             founding_wait: Duration::from_secs(one_of(&[0, 3, 3])),
             history: [
                 SimRetentionMode::Short,
                 SimRetentionMode::Long,
                 SimRetentionMode::All,
-            ][bytes(one_of(&[0, 0, 1, 1, 2]))],
+            ][bytes(one_of(&[0, 0, 2, 1, 2]))],
+            retain_all: is_drawn(seed, 0x7265_7461_696e, 0.3),
             chunk_operations: draw_chunk_operations(seed),
             admin_scenario: None,
             executing_max: bytes(one_of(&[8_192, 8])),
@@ -228,11 +247,12 @@ impl SimOptions {
                 subjects_max: bytes(one_of(&[200_000, 2, 2, 12])),
             },
             replicator_bytes_max: bytes(one_of(&[16 << 20, 16 << 20, 2_000])),
+            has_executor: true,
             state_machine: false,
+            replays: is_drawn(seed, 0x7265_706c_6179, 0.3),
             timers: false,
             outputs: false,
-            // A separate generator, so that the other options of a seed do not change.
-            execute_on_leader: ChaCha8Rng::seed_from_u64(seed ^ 0x006c_6561_6465_7200).random_bool(0.3),
+            execute_on_leader: is_drawn(seed, 0x006c_6561_6465_7200, 0.3),
             parks: false,
             consumers: false,
             erases: false,
@@ -281,7 +301,8 @@ impl SimOptions {
         if options.faults.contains_key(&SimFault::Membership) {
             options.spares = random.random_range(0..=2);
         }
-        // A separate generator, as above. Each state machine needs all operations, which excludes `execute_on_leader`.
+        // A separate generator, so that the other options of a seed do not change. Each state machine needs all operations, which
+        // excludes `execute_on_leader`.
         let mut random = ChaCha8Rng::seed_from_u64(seed ^ 0x006d_6163_6869_6e65);
         options.state_machine = random.random_bool(0.4) && !options.execute_on_leader;
         if options.state_machine {
@@ -301,15 +322,13 @@ impl SimOptions {
     ///
     /// Consumers do nothing without a leader and its replicator, so most faults are rarer than in the first cluster.
     pub fn with_consumers(&self) -> Option<Self> {
-        let faults = self.faults.iter().filter_map(|(&fault, &mean)| match fault {
-            // With two versions, a cluster rarely reaches the feature level of consumers.
-            SimFault::Upgrade => None,
+        let faults = self.faults.iter().map(|(&fault, &mean)| match fault {
             SimFault::Partition
             | SimFault::ReplicatorKill
             | SimFault::Transfer
             | SimFault::Membership
-            | SimFault::Wipe => Some((fault, Duration::from_secs(20))),
-            _ => Some((fault, mean * 6)),
+            | SimFault::Wipe => (fault, Duration::from_secs(20)),
+            _ => (fault, mean * 6),
         });
         self.seed.is_multiple_of(6).then(|| Self {
             consumers: true,
@@ -329,7 +348,6 @@ impl SimOptions {
             operations_max: self.operations_max.min(40),
             snapshot_every: 20,
             snapshot_bytes: 0,
-            feature_level_delay: Duration::ZERO,
             // Messages with single entries take most of the time, and tell nothing about consumers.
             bounds: NodeLimits {
                 append_bytes_max: 1 << 20,
@@ -341,20 +359,22 @@ impl SimOptions {
         })
     }
 
-    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows an [`SimRetainAllScenario`].
+    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows a [`SimAdminScenario`].
     pub fn with_admin_scenario(&self) -> Option<Self> {
-        if self.history != SimRetentionMode::All {
-            return None;
-        }
-        let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x636f_7572_7365);
-        let course = SimRetainAllScenario::ALL[random.random_range(0..SimRetainAllScenario::ALL.len())];
-        Some(self.for_admin_scenario(course))
+        (self.history == SimRetentionMode::All).then(|| self.administered())
     }
 
-    fn for_admin_scenario(&self, course: SimRetainAllScenario) -> Self {
+    pub(crate) fn administered(&self) -> Self {
+        let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x636f_7572_7365);
+        let course = SimAdminScenario::ALL[random.random_range(0..SimAdminScenario::ALL.len())];
+        self.for_admin_scenario(course)
+    }
+
+    fn for_admin_scenario(&self, course: SimAdminScenario) -> Self {
         let faults = self.faults.iter().filter(|(fault, _)| course.allows(**fault));
         let mut options = Self {
             admin_scenario: Some(course),
+            history: SimRetentionMode::All,
             nodes: 3,
             spares: 0,
             safety: Duration::from_secs(90),
@@ -367,7 +387,6 @@ impl SimOptions {
             volume_bytes: 32 << 20,
             snapshot_every: 20,
             snapshot_bytes: 0,
-            feature_level_delay: Duration::ZERO,
             founding_wait: Duration::from_secs(3),
             bounds: NodeLimits {
                 recent_bytes_max: self.bounds.recent_bytes_max,
@@ -377,11 +396,19 @@ impl SimOptions {
             faults: faults.map(|(&fault, &mean)| (fault, mean * 3)).collect(),
             ..self.clone()
         };
-        if course == SimRetainAllScenario::Empty {
+        if course == SimAdminScenario::Empty {
             // A node whose replicator lags then soon gets a snapshot of the leader, and would like to compact its log.
             options.snapshot_bytes = 6_000;
         }
-        if course == SimRetainAllScenario::Crowd {
+        if course == SimAdminScenario::Revoke || course.changes_caps() {
+            options.retain_all = course == SimAdminScenario::Revoke;
+        }
+        if matches!(course, SimAdminScenario::BeginLater | SimAdminScenario::Revoke) || course.changes_caps()
+        {
+            // A cap drops only chunks.
+            options.chunk_operations = NonZeroU64::new(8).expect("it is not 0");
+        }
+        if course == SimAdminScenario::Crowd {
             options.nodes = 1;
             options.operation_bytes_max = 100_000;
             // The volume limits the log, and not its budget.
@@ -397,22 +424,24 @@ impl SimOptions {
 
     pub(crate) fn erasing(&self) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x0065_7261_7365);
-        let course = SimRetainAllScenario::ALL[random.random_range(0..SimRetainAllScenario::ALL.len())];
-        // An erasure needs `--retain-all`.
-        let course =
-            Some(course).filter(|course| *course != SimRetainAllScenario::Revoke && random.random_bool(0.5));
+        let course = SimAdminScenario::ALL[random.random_range(0..SimAdminScenario::ALL.len())];
+        // A cap excludes erasures.
+        let has_no_cap = course != SimAdminScenario::Revoke && !course.changes_caps();
+        let course = (has_no_cap && random.random_bool(0.6)).then_some(course);
         let mut options = Self {
             erases: true,
             admin_scenario: course,
-            history: SimRetentionMode::All,
             writers: 2,
             subjects: self.subjects.min(8),
+            // That scenario ends at level 6, at which schedules and expiry need the executor `none`.
+            has_executor: course != Some(SimAdminScenario::Raise)
+                && is_drawn(self.seed, 0x0070_7269_6e74, 0.4),
             state_machine: false,
             timers: false,
             outputs: false,
             execute_on_leader: false,
             parks: false,
-            ..self.for_admin_scenario(course.unwrap_or(SimRetainAllScenario::Replace))
+            ..self.for_admin_scenario(course.unwrap_or(SimAdminScenario::Replace))
         };
         if course.is_none() {
             options.nodes = self.nodes.min(3);
@@ -444,22 +473,51 @@ impl SimOptions {
         (self.seed % 5 == 3).then(|| self.expiring())
     }
 
-    pub(crate) fn expiring(&self) -> Self {
+    /// Like [`SimOptions::with_expiry`], for any seed.
+    #[must_use]
+    pub fn expiring(&self) -> Self {
         let erasing = self.erasing();
         let scenario = erasing.admin_scenario.map(|scenario| match scenario {
             // These give up history, which the consumers would miss.
-            SimRetainAllScenario::BeginLater | SimRetainAllScenario::AcceptLoss => {
-                SimRetainAllScenario::Replace
-            }
+            SimAdminScenario::BeginLater | SimAdminScenario::AcceptLoss => SimAdminScenario::Replace,
             other => other,
         });
-        Self {
+        let options = Self {
             expires: true,
             consumers: false,
             admin_scenario: scenario,
             clients: 1,
             ..erasing
+        };
+        if scenario == Some(SimAdminScenario::Raise) || is_drawn(self.seed, 0x0065_7865_6375_7465, 0.3) {
+            options
+        } else {
+            options.with_executor_of(self)
         }
+    }
+
+    /// Takes the executor of the seed's first cluster, with its faults. One that may keep data outside the log excludes erasures.
+    fn with_executor_of(self, first: &Self) -> Self {
+        let mut options = Self {
+            has_executor: true,
+            state_machine: first.state_machine,
+            timers: first.timers,
+            outputs: first.outputs,
+            execute_on_leader: first.execute_on_leader,
+            parks: first.parks,
+            erases: !first.state_machine && !first.parks,
+            // A state machine that has to replay a hole is refused.
+            replays: false,
+            ..self
+        };
+        if options.admin_scenario != Some(SimAdminScenario::Crowd) {
+            for fault in [SimFault::MachineKill, SimFault::MachineWipe] {
+                options
+                    .faults
+                    .extend(first.faults.get(&fault).map(|mean| (fault, *mean * 3)));
+            }
+        }
+        options
     }
 
     /// The options of a further cluster, in which schedules fire. A fifth of the seeds have one.
@@ -467,13 +525,23 @@ impl SimOptions {
         (self.seed % 5 == 4).then(|| self.scheduling())
     }
 
-    /// Even seeds have expiry. Odd seeds have wrong wall clocks, and leaders that remember few subjects.
-    pub(crate) fn scheduling(&self) -> Self {
+    /// Even seeds have expiry. Odd seeds have wrong wall clocks, and leaders that remember few subjects. Caps come and go in
+    /// half of the odd seeds, as if each schedule were set while the members with a cap were down.
+    #[must_use]
+    pub fn scheduling(&self) -> Self {
         let mut options = Self {
             schedules: true,
             expires: self.seed.is_multiple_of(2),
             ..self.expiring()
         };
+        if !options.expires && is_drawn(self.seed, 0x6361_7073, 0.5) {
+            options = Self {
+                schedules: true,
+                erases: false,
+                writers: 2,
+                ..options.for_admin_scenario(SimAdminScenario::ChangeCaps)
+            };
+        }
         if !options.expires {
             options.bounds.subjects_max = self.bounds.subjects_max;
             options
@@ -481,6 +549,24 @@ impl SimOptions {
                 .extend(self.faults.get_key_value(&SimFault::WallClock));
         }
         options
+    }
+
+    /// Whether these are the options of a further cluster with erasures, expiry or schedules.
+    pub(crate) fn has_server_operations(&self) -> bool {
+        self.erases || self.expires || self.schedules
+    }
+
+    /// The executor of all replicators.
+    pub(crate) fn executor(&self) -> ExecutorKind {
+        if self.state_machine {
+            ExecutorKind::StateMachine
+        } else if self.parks {
+            ExecutorKind::Http
+        } else if self.has_executor {
+            ExecutorKind::Log
+        } else {
+            ExecutorKind::None
+        }
     }
 
     /// Whether sessions may expire. Clients then let the cluster choose the ID, as the expiry of other sessions is not reported.
@@ -573,6 +659,11 @@ impl SimOptions {
     }
 }
 
+/// Draws an option with a generator of its own, so that the other options of a seed do not change.
+fn is_drawn(seed: u64, option: u64, probability: f64) -> bool {
+    ChaCha8Rng::seed_from_u64(seed ^ option).random_bool(probability)
+}
+
 /// A separate generator draws it, so that the other options of a seed do not change.
 fn draw_chunk_operations(seed: u64) -> NonZeroU64 {
     let mut random = ChaCha8Rng::seed_from_u64(seed ^ 0x0063_6875_6e6b);
@@ -635,22 +726,22 @@ impl fmt::Display for SimOptions {
             snapshot_every,
             snapshot_bytes,
             history,
+            retain_all,
             chunk_operations,
             admin_scenario: course,
-            feature_level_delay,
             founding_wait,
             ..
         } = self;
         write!(
             f,
             "disk={disk_max:?} volume={volume_bytes} snapshot-every={snapshot_every} snapshot-bytes={snapshot_bytes} history={history:?} \
-             chunk-operations={chunk_operations} course={course:?} level-delay={feature_level_delay:?} founding-wait={founding_wait:?} "
+             retain-all={retain_all} chunk-operations={chunk_operations} course={course:?} founding-wait={founding_wait:?} "
         )?;
         let Self {
             bounds,
             replicator_bytes_max,
             executing_max,
-            state_machine,
+            replays,
             timers,
             outputs,
             execute_on_leader,
@@ -662,9 +753,10 @@ impl fmt::Display for SimOptions {
             faults,
             ..
         } = self;
+        let executor = self.executor().name();
         write!(
             f,
-            "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} timers={timers} \
+            "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} executor={executor} replays={replays} timers={timers} \
              outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} erases={erases} \
              expires={expires} schedules={schedules} faults="
         )?;

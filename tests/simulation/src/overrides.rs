@@ -5,14 +5,40 @@ use raftlog_planted::Bug;
 use crate::options::SimOptions;
 use crate::seed::run_seed;
 
+/// A cluster that only some seeds run after their first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SimFurtherCluster {
+    /// An administrator follows a scenario.
+    Scenarios,
+    /// Operations are erased.
+    Erasures,
+    /// Operations expire.
+    Expiry,
+    /// Schedules fire.
+    Schedules,
+}
+
+impl SimFurtherCluster {
+    /// All of them.
+    pub const ALL: [Self; 4] = [Self::Scenarios, Self::Erasures, Self::Expiry, Self::Schedules];
+
+    /// The flag that runs only this cluster.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::Scenarios => "--scenarios",
+            Self::Erasures => "--erasures",
+            Self::Expiry => "--expiry",
+            Self::Schedules => "--schedules",
+        }
+    }
+}
+
 /// Disabled faults, and a planted bug.
 #[derive(Debug, Clone, Default)]
 pub struct SimOverrides {
     without: Vec<&'static str>,
     bug: Option<Bug>,
-    only_erasures: bool,
-    only_expiry: bool,
-    only_schedules: bool,
+    only: Option<SimFurtherCluster>,
 }
 
 impl SimOverrides {
@@ -31,19 +57,9 @@ impl SimOverrides {
         Ok(())
     }
 
-    /// Runs only a cluster with erasures, and for every seed.
-    pub fn only_erasures(&mut self) {
-        self.only_erasures = true;
-    }
-
-    /// Runs only a cluster with expiry, and for every seed.
-    pub fn only_expiry(&mut self) {
-        self.only_expiry = true;
-    }
-
-    /// Runs only a cluster with schedules, and for every seed.
-    pub fn only_schedules(&mut self) {
-        self.only_schedules = true;
+    /// Runs only this cluster, and for every seed.
+    pub fn run_only(&mut self, cluster: SimFurtherCluster) {
+        self.only = Some(cluster);
     }
 
     /// Plants a bug.
@@ -69,14 +85,12 @@ impl SimOverrides {
             options.disable_fault(part);
         }
         options.planted = self.bug;
-        if self.only_schedules {
-            options.scheduling()
-        } else if self.only_expiry {
-            options.expiring()
-        } else if self.only_erasures {
-            options.erasing()
-        } else {
-            options
+        match self.only {
+            Some(SimFurtherCluster::Scenarios) => options.administered(),
+            Some(SimFurtherCluster::Erasures) => options.erasing(),
+            Some(SimFurtherCluster::Expiry) => options.expiring(),
+            Some(SimFurtherCluster::Schedules) => options.scheduling(),
+            None => options,
         }
     }
 
@@ -86,9 +100,7 @@ impl SimOverrides {
         command.extend(self.bug.map(|_| "--features planted-bugs".to_owned()));
         command.push(format!("-- --seed {seed}"));
         command.extend(self.bug.map(|bug| format!("--plant {}", bug.name())));
-        command.extend(self.only_erasures.then(|| "--erasures".to_owned()));
-        command.extend(self.only_expiry.then(|| "--expiry".to_owned()));
-        command.extend(self.only_schedules.then(|| "--schedules".to_owned()));
+        command.extend(self.only.map(|cluster| cluster.flag().to_owned()));
         if !self.without.is_empty() {
             command.push(format!("--without {}", self.without.join(",")));
         }

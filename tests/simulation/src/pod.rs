@@ -5,12 +5,14 @@ use std::collections::{BTreeSet, VecDeque};
 use raftlog_core::{NodeCore, ReadIndexCounts, ReplicatorStreamEvent};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
-use raftlog_replicate_log::{LogOperation, ToReplicator};
+use raftlog_replicate_log::{LogOperation, RetentionCap, ToReplicator};
 use raftlog_replicator::core::{ReplicatorCore, ReplicatorStreamId};
 use raftlog_time::MonotonicTime;
 
 use crate::clock::SimClock;
-use crate::cluster::{PodProcessKind, SimParkingExecutor};
+use crate::cluster::{
+    ObservedExecutionStart, ObservedHoleLimits, ObservedRetention, PodProcessKind, SimParkingExecutor,
+};
 use crate::disk::SimDisk;
 use crate::event::ScheduledSimEvent;
 use crate::machine::SimStateMachine;
@@ -32,10 +34,13 @@ pub(crate) struct SimPod {
     pub(crate) executing: VecDeque<(LogOperation, Option<Term>)>,
     /// The executor, in runs in which it parks operations.
     pub(crate) parking_executor: Option<SimParkingExecutor>,
-    /// The operation after which the log of the replicator began at the last observation.
-    pub(crate) history_after: OperationIndex,
-    /// The processes that have `--retain-all`.
-    pub(crate) retaining: BTreeSet<PodProcessKind>,
+    pub(crate) execution_start: ObservedExecutionStart,
+    pub(crate) hole_limits: ObservedHoleLimits,
+    pub(crate) retention: ObservedRetention,
+    /// The cap with which the replicator starts.
+    pub(crate) cap: Option<RetentionCap>,
+    /// The processes that have an explicit `--retain-all`.
+    pub(crate) retain_all: BTreeSet<PodProcessKind>,
     /// The last operation that a replicator has promised to keep.
     pub(crate) kept_through: OperationIndex,
     /// The replicator was emptied, and has not reached `kept_through` again.
@@ -51,10 +56,8 @@ pub(crate) struct SimPod {
     /// Before this time the pod crashes soon after each start.
     pub(crate) crash_loops_until: MonotonicTime,
     pub(crate) executor_slow_until: MonotonicTime,
-    /// The version of the node.
+    /// The version of the node and its replicator.
     pub(crate) supports: FeatureLevelRange,
-    /// The version of the replicator: the highest feature level that it reports.
-    pub(crate) replicator_level: FeatureLevel,
     /// The current member ID of the node.
     pub(crate) member: Option<MemberId>,
     /// Whether the node has belonged to the cluster, with this or an earlier member ID.
@@ -98,7 +101,7 @@ pub(crate) struct SimReplicatorStream {
 impl SimPod {
     /// Whether node and replicator are of the later version.
     pub(crate) fn is_current(&self) -> bool {
-        self.supports.max().min(self.replicator_level) == FeatureLevel::LATEST
+        self.supports.max() == FeatureLevel::LATEST
     }
 
     pub(crate) fn new(clock: SimClock, volume_bytes: u64) -> Self {
@@ -113,8 +116,11 @@ impl SimPod {
             stream: SimReplicatorStream::default(),
             executing: VecDeque::new(),
             parking_executor: None,
-            history_after: OperationIndex(0),
-            retaining: BTreeSet::new(),
+            execution_start: ObservedExecutionStart::default(),
+            hole_limits: ObservedHoleLimits::default(),
+            retention: ObservedRetention::default(),
+            cap: None,
+            retain_all: BTreeSet::new(),
             kept_through: OperationIndex(0),
             is_emptied: false,
             replicator_erased_through: OperationIndex(0),
@@ -124,7 +130,6 @@ impl SimPod {
             crash_loops_until: MonotonicTime(0),
             executor_slow_until: MonotonicTime(0),
             supports: FeatureLevelRange::default(),
-            replicator_level: FeatureLevel::LATEST,
             member: None,
             has_formed: false,
             is_to_be_forged: false,

@@ -23,7 +23,7 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
         }
     };
     let run = || {
-        if options.erases {
+        if options.admin_scenario.is_some() || options.has_server_operations() {
             return Ok(run_cluster(options));
         }
         run_delivery(options.seed, prints_story)?;

@@ -187,8 +187,7 @@ impl SubmissionChecker {
     pub(crate) fn time_of(&self, index: OperationIndex) -> UnixMicros {
         self.attributes
             .get(&index)
-            .map(|attributes| attributes.time)
-            .unwrap_or_default()
+            .map_or_default(|attributes| attributes.time)
     }
 
     /// A leader takes the time from the wall clocks, and one wrong clock cannot push it into the future.
@@ -215,8 +214,7 @@ impl SubmissionChecker {
         let (time, mut hash) = self
             .attributes
             .last_key_value()
-            .map(|(_, last)| (last.time, last.hash))
-            .unwrap_or_default();
+            .map_or_default(|(_, last)| (last.time, last.hash));
         check_invariant(submission.time >= time, "time never goes back", || {
             format!("operation {first} has {:?} after {time:?}", submission.time)
         })?;
@@ -466,12 +464,17 @@ impl SubmissionChecker {
         check_invariant(!self.continues(index), "submissions are whole", || {
             format!("a snapshot ends with operation {index}, inside a submission")
         })?;
+        self.position_at(index, hash)
+    }
+
+    /// A position has the hash of the attributes up to there. A history may begin inside a submission, as a chunk may.
+    pub(crate) fn position_at(&self, index: OperationIndex, hash: u64) -> InvariantResult {
         let expected = self
             .attributes
             .get(&index)
             .map_or(0, |attributes| attributes.hash);
         check_invariant(hash == expected, "equal attributes", || {
-            format!("a snapshot at index {index} has the attributes hash {hash:x} instead of {expected:x}")
+            format!("the position of index {index} has the attributes hash {hash:x} instead of {expected:x}")
         })
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use raftlog_planted::Bug;
-use simulation::{SimOverrides, run_seed};
+use simulation::{SimFurtherCluster, SimOverrides, run_seed};
 
 /// Maximum number of seeds to find a bug.
 const SEEDS_MAX: u64 = 2_500;
@@ -15,19 +15,38 @@ const SEEDS_MAX: u64 = 2_500;
 /// Planted bugs that the simulation does not find yet.
 const KNOWN_GAPS: &[Bug] = &[];
 
-/// For each bug, its name and the seed that found it last. A change of the simulator outdates them, which only makes the test slower.
+/// For each bug, its name, the seed that found it last, and perhaps the flag of the only cluster that can find it. A change of the
+/// simulator or of a core outdates the seeds, which only makes the test slower.
 const LAST_SEEDS: &str = include_str!("planted-seeds.txt");
 
+/// A line of [`LAST_SEEDS`].
+struct LastFind {
+    bug: &'static str,
+    seed: u64,
+    cluster: Option<SimFurtherCluster>,
+}
+
+fn last_finds() -> impl Iterator<Item = LastFind> {
+    LAST_SEEDS.lines().filter_map(|line| {
+        let mut words = line.split(' ');
+        let bug = words.next()?;
+        let seed = words.next()?.parse().ok()?;
+        let flag = words.next();
+        let cluster = SimFurtherCluster::ALL
+            .into_iter()
+            .find(|cluster| Some(cluster.flag()) == flag);
+        Some(LastFind { bug, seed, cluster })
+    })
+}
+
 /// The seeds in the order in which they are tried: the bug's last, those that have found the most other bugs, and the rest.
-fn seeds(bug: Bug) -> Vec<u64> {
-    let lines = LAST_SEEDS.lines().filter_map(|line| line.split_once(' '));
-    let found: Vec<(&str, u64)> = lines
-        .filter_map(|(name, seed)| Some((name, seed.parse().ok()?)))
-        .collect();
+fn seeds(bug: Bug, cluster: Option<SimFurtherCluster>) -> Vec<u64> {
+    let finds: Vec<LastFind> = last_finds().filter(|find| find.cluster == cluster).collect();
     let mut seeds: Vec<u64> = (0..SEEDS_MAX).collect();
     seeds.sort_by_cached_key(|&seed| {
-        let finds = found.iter().filter(|(_, other)| *other == seed).count();
-        Reverse((found.contains(&(bug.name(), seed)), finds))
+        let mut own = finds.iter().filter(|find| find.seed == seed);
+        let count = own.clone().count();
+        Reverse((own.any(|find| find.bug == bug.name()), count))
     });
     seeds
 }
@@ -35,21 +54,33 @@ fn seeds(bug: Bug) -> Vec<u64> {
 /// Finds a seed that detects a bug, and describes it.
 fn find(bug: Bug) -> Option<String> {
     let started = Instant::now();
-    let mut variation = SimOverrides::default();
+    let cluster = last_finds()
+        .find(|find| find.bug == bug.name())
+        .and_then(|find| find.cluster);
+    let mut correct = SimOverrides::default();
+    if let Some(cluster) = cluster {
+        correct.run_only(cluster);
+    }
+    let mut variation = correct.clone();
     variation.plant(bug).expect("this build can plant bugs");
-    seeds(bug).into_iter().find_map(|seed| {
+    seeds(bug, cluster).into_iter().find_map(|seed| {
         let run = |variation: &SimOverrides| {
             run_seed(&variation.options(seed), false).map_or_else(Some, |outcome| outcome.violation)
         };
         let violation = run(&variation)?;
-        if let Some(other) = run(&SimOverrides::default()) {
+        if let Some(other) = run(&correct) {
             panic!(
-                "seed {seed} violates '{}' without a planted bug: run it with --seed",
-                other.invariant
+                "seed {seed} violates '{}' without a planted bug: {}",
+                other.invariant,
+                correct.replay_command(seed)
             );
         }
         let elapsed = started.elapsed();
-        Some(format!("seed {seed:<4} {elapsed:>8.1?}  {}", violation.invariant))
+        let flag = cluster.map_or("", SimFurtherCluster::flag);
+        Some(format!(
+            "seed {seed:<4} {flag:<11} {elapsed:>8.1?}  {}",
+            violation.invariant
+        ))
     })
 }
 

@@ -212,7 +212,7 @@ fn unseen_of_consumers(coverage: &SimCoverage, exceptions: &[CoveragePoint]) -> 
 /// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
 #[test]
 fn history_has_no_gap_in_any_course() {
-    const FIRST_SEEDS: &[u64] = &[95, 147, 178, 271];
+    const FIRST_SEEDS: &[u64] = &[11, 12, 48, 49];
     let mut candidates = FIRST_SEEDS
         .iter()
         .copied()
@@ -239,12 +239,12 @@ fn erased_data_leave_every_file() {
 
 #[test]
 fn expiry_loses_nothing_else_and_hides_nothing() {
-    run_until_covered("expiry:", &[8, 13, 18], SimOptions::with_expiry);
+    run_until_covered("expiry:", &[11, 33], |first| Some(first.expiring()));
 }
 
 #[test]
 fn schedules_fire_exactly_once_and_never_early() {
-    run_until_covered("schedules:", &[14], SimOptions::with_schedules);
+    run_until_covered("schedules:", &[6, 0, 23], |first| Some(first.scheduling()));
 }
 
 /// Runs further clusters of seeds until each point of coverage with this prefix has occurred.
@@ -286,7 +286,6 @@ fn no_writer_is_refused_because_of_a_consumer() {
             history: SimRetentionMode::Long,
             snapshot_every: 200,
             snapshot_bytes: 8_000,
-            feature_level_delay: Duration::ZERO,
             bounds: NodeLimits::default(),
             ..SimOptions::fault_free(seed)
         };

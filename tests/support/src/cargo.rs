@@ -1,5 +1,6 @@
 //! Runs cargo from a test or another process that cargo started.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 /// The cargo that runs this process, as it is started from a terminal.
@@ -21,6 +22,27 @@ pub fn remove_package_variables(command: &mut Command) {
         if describes_package {
             command.env_remove(name);
         }
+    }
+}
+
+/// The directory `target/PROFILE` of the running test, which is `build/PACKAGE/HASH/out/BINARY` in it.
+///
+/// # Panics
+/// When the test is in no such directory.
+pub fn profile_directory() -> PathBuf {
+    let test = std::env::current_exe().expect("the test's own path");
+    let directory = test
+        .ancestors()
+        .nth(5)
+        .expect("the test is where cargo has built it");
+    directory.to_owned()
+}
+
+/// The profile of the running test, for `--profile`.
+pub fn profile() -> String {
+    match profile_directory().file_name().and_then(|name| name.to_str()) {
+        Some("debug") | None => "dev".to_owned(),
+        Some(other) => other.to_owned(),
     }
 }
 

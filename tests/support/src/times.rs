@@ -30,9 +30,8 @@ pub(crate) fn write() {
 }
 
 fn write_file(text: &str) -> io::Result<()> {
-    // A test is target/PROFILE/deps/BINARY.
     let binary = std::env::current_exe()?;
-    let directory = binary.with_file_name("../test-times");
+    let directory = crate::cargo::profile_directory().join("test-times");
     fs::create_dir_all(&directory)?;
     let name = binary.file_name().unwrap_or_default();
     fs::write(directory.join(name).with_extension("txt"), text)

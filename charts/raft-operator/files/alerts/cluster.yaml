@@ -175,14 +175,19 @@ groups:
           summary: The disk of {{ or $labels.pod $labels.instance }} is full
           description: >-
             {{ or $labels.pod $labels.instance }} of cluster
-            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} cannot store operations. Enlarge its volume,
-            or delete files of other processes there.
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} cannot store operations. Grow its volume,
+            let old events expire, cap the history, or delete files of other processes there.
           runbook_url: docs/runbooks.md#raftdiskfull
 
       - alert: RaftDiskNearlyFull
         expr: |
-          min by (namespace, raftcluster, pod, instance) (
-            raftlog_node_disk_free_bytes / raftlog_node_disk_bytes
+          min by (namespace, raftcluster, pod) (
+            raftlog_node_disk_free_bytes{pod!=""} / raftlog_node_disk_bytes
+            or raftlog_replicator_disk_free_bytes{pod!=""} / raftlog_replicator_disk_bytes
+          ) < 0.1
+          or min by (namespace, raftcluster, instance) (
+            raftlog_node_disk_free_bytes{pod=""} / raftlog_node_disk_bytes
+            or raftlog_replicator_disk_free_bytes{pod=""} / raftlog_replicator_disk_bytes
           ) < 0.1
         for: 15m
         labels:
@@ -190,20 +195,24 @@ groups:
         annotations:
           summary: The disk of {{ or $labels.pod $labels.instance }} is nearly full
           description: >-
-            Only {{ $value | humanizePercentage }} of the disk of {{ or $labels.pod $labels.instance }}, a node of cluster
-            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, is free. Enlarge its volume, or delete files
-            of other processes there.
+            Only {{ $value | humanizePercentage }} of the disk of {{ or $labels.pod $labels.instance }}, a member of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, is free. Grow its volume, let old events
+            expire, cap the history, or delete files of other processes there.
           runbook_url: docs/runbooks.md#raftdisknearlyfull
 
-      # The longer trend damps a single step, and the shorter notices that growth has ended. Without --retain-all, the logs stop growing
-      # at limits of their own, so the first half of the volume does not count.
+      # The node forecasts the growth of the member's own data, on both of its volumes. The trend of the free space also sees other
+      # writers, and outlasts a restart. There, the longer trend damps a single step, and the shorter notices that growth has ended. With a
+      # cap, the logs stop growing at limits of their own, so the first half of the volume does not count.
       - alert: RaftDiskFillingUp
         expr: |
           min by (namespace, raftcluster, pod, instance) (
-            raftlog_node_disk_free_bytes
-            and predict_linear(raftlog_node_disk_free_bytes[6h], 4 * 86400) < 0
-            and predict_linear(raftlog_node_disk_free_bytes[24h], 4 * 86400) < 0
-            unless (raftlog_node_retain_all == 0 and raftlog_node_disk_free_bytes / raftlog_node_disk_bytes > 0.5)
+            raftlog_node_disk_time_left_seconds < 4 * 86400
+            or (
+              raftlog_node_disk_free_bytes / -deriv(raftlog_node_disk_free_bytes[6h])
+              and predict_linear(raftlog_node_disk_free_bytes[6h], 4 * 86400) < 0
+              and predict_linear(raftlog_node_disk_free_bytes[24h], 4 * 86400) < 0
+              unless (raftlog_node_retain_all == 0 and raftlog_node_disk_free_bytes / raftlog_node_disk_bytes > 0.5)
+            )
           )
         for: 1h
         labels:
@@ -212,9 +221,23 @@ groups:
           summary: The disk of {{ or $labels.pod $labels.instance }} will be full within four days
           description: >-
             The disk of {{ or $labels.pod $labels.instance }}, a node of cluster
-            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, has {{ $value | humanize1024 }}B free,
-            which lasts less than four days at the recent rate. Enlarge its volume.
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, will be full in
+            {{ $value | humanizeDuration }} at the present rate. Grow its volume, let old events expire, or cap the history.
           runbook_url: docs/runbooks.md#raftdiskfillingup
+
+      # RaftDiskFillingUp would come too late for this.
+      - alert: RaftDiskFullSoon
+        expr: min by (namespace, raftcluster, pod, instance) (raftlog_node_disk_time_left_seconds) < 2 * 3600
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of {{ or $labels.pod $labels.instance }} will be full within two hours
+          description: >-
+            The disk of {{ or $labels.pod $labels.instance }}, a node of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, will be full in
+            {{ $value | humanizeDuration }} at the present rate. Grow its volume, let old events expire, or cap the history.
+          runbook_url: docs/runbooks.md#raftdiskfullsoon
 
       - alert: RaftSnapshotsFailing
         expr: max by (namespace, raftcluster, pod, instance) (raftlog_node_snapshots_failing) == 1
@@ -282,11 +305,13 @@ groups:
             operations.
           runbook_url: docs/runbooks.md#raftexecutionbehind
 
-      # A rolling change of the settings takes a while.
+      # A rolling change of the settings takes a while. The executors log and none differ only in what they print.
       - alert: RaftExecutorsDiffer
         expr: |
           count by (namespace, raftcluster) (
-            count by (namespace, raftcluster, executor, execute_on) (raftlog_replicator_executor_info)
+            count by (namespace, raftcluster, executor, execute_on) (
+              label_replace(raftlog_replicator_executor_info, "executor", "none", "executor", "log")
+            )
           ) > 1
         for: 15m
         labels:
@@ -524,19 +549,21 @@ groups:
             its node and its replicator.
           runbook_url: docs/runbooks.md#raftfeaturelevelheldback
 
-      # A rolling change of the settings takes a while.
+      # A rolling change of the settings takes a while. Versions differ in their default, so an unfinished upgrade does not count.
       - alert: RaftRetentionDiffers
         expr: |
           max by (namespace, raftcluster) (raftlog_node_retain_all or raftlog_replicator_retain_all)
           > min by (namespace, raftcluster) (raftlog_node_retain_all or raftlog_replicator_retain_all)
+          unless max by (namespace, raftcluster) (raftlog_node_feature_level_supported)
+          > min by (namespace, raftcluster) (raftlog_node_feature_level_supported)
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: Only a part of cluster {{ $labels.raftcluster }} keeps all operations
           description: >-
-            Some nodes or replicators of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} run
-            with --retain-all and others without, so history may be lost when members are replaced. Give all of them the same setting.
+            Some members of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} drop old operations
+            and others do not, so history may be lost when members are replaced. Remove the cap from all replicators, or give it to all.
           runbook_url: docs/runbooks.md#raftretentiondiffers
 
       # An archiver that begins again reports no failure for a moment. One that cannot start has no metrics.
@@ -659,11 +686,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A consumer of cluster {{ $labels.raftcluster }} holds back the expiry of {{ $labels.prefix }}
+          summary: The expiry of {{ $labels.prefix }} is held back in cluster {{ $labels.raftcluster }}
           description: >-
             In cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, operations of
-            {{ $labels.prefix }} have waited for a consumer for more than twice the age of their rule, so the disks fill. Run raftctl expiry
-            status, which names the consumer and its oldest subject.
+            {{ $labels.prefix }} have waited for a consumer or a pending schedule for more than twice the age of their rule, so the disks
+            fill. Run raftctl expiry status, which names the cause and its subject.
           runbook_url: docs/runbooks.md#raftexpiryheldback
 
       - alert: RaftUnfinishedOperationsExpired
@@ -675,7 +702,7 @@ groups:
           summary: Operations of cluster {{ $labels.raftcluster }} have expired before they were handled
           description: >-
             In the last hour, operations of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} have
-            reached the second age of their rule before a consumer had handled them. The log of the leader's replicator names the consumer.
+            reached the second age of their rule before a consumer had handled them. The log of each replicator names the consumer.
           runbook_url: docs/runbooks.md#raftunfinishedoperationsexpired
 
       # A late archiver counts these before its first scrape, which increase() would miss.

@@ -13,8 +13,12 @@ spec:
   {{- if include "raft-operator.testHasToken" . }}
   tls: {clients: Require}
   access:
+    anonymous: []
     rules:
       - {who: {serviceAccount: {{ .Release.Namespace }}/default}, may: [submit]}
+  {{- else }}
+  access:
+    anonymous: [submit]
   {{- end }}
   {{- with include "raft-operator.user" . }}
   {{- if ne . "65532" }}

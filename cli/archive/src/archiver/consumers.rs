@@ -45,7 +45,8 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         let (archived, progress, level) = tokio::join!(
             self.archive_table(),
             self.archive_progress(),
-            self.archive_level()
+            // A cluster without operations gets no objects, as nothing could be restored from them.
+            self.archive_level(1)
         );
         let archived = progress.and(level).and(archived);
         // Only changes are reported, so that a permanent failure does not fill the output.
@@ -117,20 +118,19 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         Ok(())
     }
 
-    async fn archive_level(&self) -> Result<(), ArchiveError> {
-        let reached = self.source.level(self.cluster).await;
-        if let Some(reached) = reached {
-            self.seen_level.update(|seen| seen.max(reached.level));
-        }
-        // A cluster without operations gets no objects, as nothing could be restored from them.
-        if let Some(reached) = reached.filter(|reached| reached.level > self.level.get() && reached.index > 0)
-        {
+    /// Records the feature level that the cluster has once the operation `committed` is committed.
+    pub(super) async fn archive_level(&self, committed: u64) -> Result<(), ArchiveError> {
+        let Some(reached) = self.source.level(self.cluster, committed).await else {
+            return Ok(());
+        };
+        self.seen_level.update(|seen| seen.max(reached.level));
+        if reached.level > self.level.get() {
             let time = (self.wall)();
             let record = level::FeatureLevelRecord { reached, time };
             self.store
                 .create(&names::level(self.cluster, record), level::TEXT.into())
                 .await?;
-            self.level.set(reached.level);
+            self.level.update(|level| level.max(reached.level));
             self.set_size(self.bytes.get().saturating_add(level::TEXT.len() as u64));
         }
         Ok(())

@@ -35,10 +35,10 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
 
     /// Stores the rules that an archiver of an earlier version has missed.
     pub(super) async fn store_missed_rules(&self, contents: &ArchiveContents) -> Result<(), ArchiveError> {
-        if !contents.retains_all
+        if !contents.keeps_history
             || self
                 .source
-                .level(self.cluster)
+                .level(self.cluster, 0)
                 .await
                 .is_some_and(|it| it.level < FeatureLevel::CHUNKS)
         {
@@ -53,7 +53,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     /// Warns of a bucket in which no erasure could finish. That is no failure, because the cluster may never erase.
     async fn check_bucket(&self, contents: &ArchiveContents) {
         if self.store.is_bucket()
-            && (contents.retains_all || self.source.retains_all(self.cluster).await == Some(true))
+            && (contents.keeps_history || self.source.keeps_history(self.cluster).await == Some(true))
             && let Err(error) = apply::check_store(self.store).await
         {
             (self.report)(ArchiverEvent::CannotErase(error));
@@ -89,7 +89,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         copying: &mut ArchiveLogUploader<'_, S>,
     ) -> Result<(), ArchiveError> {
         self.check_bucket(contents).await;
-        if contents.retains_all {
+        if contents.keeps_history {
             let current = self.store.contents(self.cluster).await?;
             self.store_missed_rules(&current).await?;
             // A due rule needs a snapshot, which then searches only the objects that are added meanwhile.

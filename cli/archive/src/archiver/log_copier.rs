@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_raft::feature::FeatureLevel;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
@@ -185,6 +186,10 @@ impl<'a, S: ArchiveSource> ArchiveLogUploader<'a, S> {
             self.session.store_rule(*entry.key(), entry.get()).await?;
             entry.remove();
         }
+        // The record comes first, or an archive that ends here would restore operations from after a raise at the level before it.
+        if self.session.level.get() < FeatureLevel::LATEST && self.chain.due().is_some() {
+            self.session.archive_level(self.chain.last().index).await?;
+        }
         while let Some(segment) = self.chain.segment(self.session.seen_level.get())? {
             if let Some(ended) = self.create(segment).await? {
                 return Ok(Some(ended));
@@ -258,7 +263,7 @@ impl<'a, S: ArchiveSource> ArchiveLogUploader<'a, S> {
         if (head.format, head.kind, head.before.attributes_hash)
             == (ArchiveObjectFormat::Attributes, ArchiveObjectKind::Segment, 0)
         {
-            self.session.note_first_attributes(head.first());
+            self.session.attributes_from.set(head.first());
         }
         // A write also succeeds in a directory whose mount has gone or come back, so the previous object has to be still there. If it is
         // not, the next session finds out what is missing.

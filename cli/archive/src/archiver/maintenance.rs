@@ -11,7 +11,7 @@ use crate::{
     contents::ArchiveContents,
     error::ArchiveError,
     names::{self, SnapshotObjectName},
-    object::{ArchiveObjectFormat, ArchivePosition},
+    object::ArchivePosition,
     retention,
     snapshot::{self, SnapshotPlacementInArchive, UnarchivedSnapshot},
     source::ArchiveSource,
@@ -34,10 +34,11 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         loop {
             let mut backoff = ExponentialBackoff::new(RETRY_DELAYS.0, RETRY_DELAY_MAX);
             let mut is_tidy = loop {
+                self.has_new_holes.set(false);
                 let taken = self
                     .archive_snapshot(async |index| self.wait_for_log(index).await)
                     .await;
-                self.needs_snapshot.send_replace(false);
+                self.needs_snapshot.send_replace(self.has_new_holes.get());
                 self.snapshot_tried.notify_one();
                 // Old objects are deleted also after a failed snapshot, because the store may be full.
                 let is_tidy = self.apply_retention().await;
@@ -54,14 +55,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         }
     }
 
-    /// Notes the first operation with attributes, which was just archived. If the level was raised during this session, a snapshot is due.
-    pub(super) fn note_first_attributes(&self, first: u64) {
-        if self.attributes_from.replace(first) == 0 && first > 1 {
-            self.needs_snapshot.send_replace(true);
-        }
-    }
-
-    /// Waits for this time. Returns false as soon as a repair needs a snapshot.
+    /// Waits for this time. Returns false as soon as a repair or a hole needs a snapshot.
     async fn pause(&self, time: Duration) -> bool {
         let mut needed = self.needs_snapshot.subscribe();
         timeout(time, needed.wait_for(|is_needed| *is_needed))
@@ -75,7 +69,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         contents: &ArchiveContents,
         copying: &mut ArchiveLogUploader<'_, S>,
     ) -> Result<(), ArchiveError> {
-        if !self.until_next_snapshot(contents).await.is_zero() {
+        if !self.has_new_holes.get() && !self.until_next_snapshot(contents).await.is_zero() {
             return Ok(());
         }
         let taken = self.snapshot_once(copying).await;
@@ -121,7 +115,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         let contents = self.store.contents(self.cluster).await?;
         self.check_history(&contents, position).await?;
         self.store_missed_rules(&contents).await?;
-        self.note_retain_all().await?;
+        self.note_kept_history().await?;
         pending
             .archive(self.store, now, SnapshotPlacementInArchive::InLog)
             .await?;
@@ -172,13 +166,13 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         is_tidy
     }
 
-    /// Deletes nothing while it is unknown whether the cluster retains all operations: the archive may be their only copy by then.
+    /// Deletes nothing while it is unknown whether the cluster keeps its history: the archive may be their only copy by then.
     async fn delete_older_than(&self, keep: Duration) -> Result<u64, ArchiveError> {
-        if self.note_retain_all().await?.is_none()
+        if self.note_kept_history().await?.is_none()
             && !self.store.has(&names::retain_all(self.cluster)).await?
         {
             return Err(ArchiveError::temporary(
-                "no replicator answers, so it is unknown whether the cluster runs with --retain-all: see 'raftctl status'",
+                "no replicator answers, so it is unknown whether the cluster has a cap: see 'raftctl status'",
             ));
         }
         retention::apply(self.store, self.cluster, self.time_before(keep)).await
@@ -193,8 +187,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     }
 
     /// The time until the next snapshot. It is due at once if the newest cannot be read, if the log after it is gone, or if the clock was
-    /// set back. So is the first snapshot of feature level 3: its manifest tells earlier binaries that the archive continues where they do
-    /// not look.
+    /// set back.
     async fn until_next_snapshot(&self, contents: &ArchiveContents) -> Duration {
         let has_log =
             |newest: &&SnapshotObjectName| contents.containing(newest.index.saturating_add(1)).is_some();
@@ -204,9 +197,6 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         let Ok((head, _)) = snapshot::read_manifest(self.store, self.cluster, *newest).await else {
             return Duration::ZERO;
         };
-        if head.format == ArchiveObjectFormat::Plain && self.attributes_from.get() > 0 {
-            return Duration::ZERO;
-        }
         let age = u64::try_from((self.wall)().saturating_sub(head.times.latest)).unwrap_or(u64::MAX);
         self.settings
             .snapshot_every

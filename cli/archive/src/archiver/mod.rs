@@ -175,6 +175,8 @@ struct ArchiverSession<'a, S> {
     awaited: watch::Sender<u64>,
     /// The end cannot be restored without a new snapshot.
     needs_snapshot: watch::Sender<bool>,
+    /// Holes were archived since the last snapshot was begun, and a state machine cannot be restored across them.
+    has_new_holes: Cell<bool>,
     /// Notified after each attempt to archive a snapshot.
     snapshot_tried: Notify,
     /// Held while a snapshot is on its way to the archive, so that an erasure does not overlook it.
@@ -190,19 +192,30 @@ impl<S> ArchiverSession<'_, S> {
         (self.report)(ArchiverEvent::Size(bytes));
     }
 
-    /// Records in the archive that the cluster retains all operations, if it does. Retention and restores need no cluster to know it then.
+    /// Records in the archive that the cluster keeps its history, if it does. Retention and restores need no cluster to know it then.
     /// Returns what the cluster says.
-    async fn note_retain_all(&self) -> Result<Option<bool>, ArchiveError>
+    async fn note_kept_history(&self) -> Result<Option<bool>, ArchiveError>
     where
         S: ArchiveSource,
     {
         let name = names::retain_all(self.cluster);
-        let retains_all = self.source.retains_all(self.cluster).await;
-        if retains_all == Some(true) && !self.store.has(&name).await? {
-            let text = "This cluster has run with --retain-all, so --keep deletes none of its operations.\n";
+        let keeps_history = self.source.keeps_history(self.cluster).await;
+        if keeps_history == Some(true) && !self.store.has(&name).await? {
+            let text = "This cluster has run without a cap, so --keep deletes none of its operations while this object exists.\n";
             self.store.create(&name, text.into()).await?;
         }
-        Ok(retains_all)
+        Ok(keeps_history)
+    }
+
+    /// Whether the newest archived snapshot is that of a state machine, or cannot be read.
+    async fn may_have_state_machine(&self) -> bool {
+        let contents = self.store.contents(self.cluster).await.ok();
+        let Some(&newest) = contents.as_ref().and_then(|contents| contents.snapshots.last()) else {
+            return true;
+        };
+        let read = crate::snapshot::read_manifest(self.store, self.cluster, newest).await;
+        read.ok()
+            .is_none_or(|(_, manifest)| manifest.executor == "state-machine")
     }
 
     /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.
@@ -236,6 +249,10 @@ impl<S> ArchiverSession<'_, S> {
                 first: head.first(),
                 last: head.after.index,
             });
+        }
+        if head.has_holes && self.may_have_state_machine().await {
+            self.has_new_holes.set(true);
+            self.needs_snapshot.send_replace(true);
         }
         self.set_size(self.bytes.get().saturating_add(head.object_bytes()));
         Ok(head)
@@ -353,6 +370,7 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
             archived: watch::Sender::new(end.index),
             awaited: watch::Sender::new(0),
             needs_snapshot: watch::Sender::new(false),
+            has_new_holes: Cell::new(false),
             snapshot_tried: Notify::new(),
             uploading: Mutex::new(()),
             rule_stored: Notify::new(),
@@ -363,8 +381,8 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
         let mut copying = ArchiveLogUploader::new(&session, resume);
         let copy = async {
             // From here on, the regular check of the archive asks again.
-            if !contents.retains_all && committed.index > 0 {
-                session.note_retain_all().await?;
+            if !contents.keeps_history && committed.index > 0 {
+                session.note_kept_history().await?;
             }
             // The consumers are archived before the operations, so that the archive ends up with all operations that the table refers to.
             let consumers = if self.settings.once {

@@ -140,8 +140,8 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     ) -> Result<ArchiveRepairOutcome, ArchiveError> {
         let archived = *self.archived.borrow();
         self.rescan(scope).await?;
-        if !scope.scan.contents.retains_all {
-            self.note_retain_all().await?;
+        if !scope.scan.contents.keeps_history {
+            self.note_kept_history().await?;
         }
         if scope.scan.ends_before(archived) {
             return Ok(ArchiveRepairOutcome::Shortened(ArchiveError::temporary(format!(

@@ -37,6 +37,8 @@ pub use replicators::{ArchiveSourceReplicators, ReplicatorFinder};
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Time limit for the status of a replicator or node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for telling a node of the archive.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before an interrupted download continues.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Number of consecutive interruptions without any data that end a download.
@@ -46,20 +48,24 @@ const INTERRUPTIONS_MAX: u32 = 20;
 #[derive(Debug)]
 pub struct ClusterArchiveSource {
     client: Client,
+    /// The [name](crate::ArchiveStore::name) of the archive.
+    archive: String,
     finder: Arc<dyn ReplicatorFinder>,
     /// The replicators that were found last.
     replicators: Mutex<ArchiveSourceReplicators>,
 }
 
 impl ClusterArchiveSource {
-    /// The source keeps these replicators until `finder` finds others.
+    /// The source keeps these replicators until `finder` finds others. The nodes learn the name of the `archive`.
     pub fn new(
         client: Client,
+        archive: String,
         replicators: ArchiveSourceReplicators,
         finder: Arc<dyn ReplicatorFinder>,
     ) -> Self {
         Self {
             client,
+            archive,
             finder,
             replicators: Mutex::new(replicators),
         }
@@ -78,8 +84,31 @@ impl ClusterArchiveSource {
         self.replicators.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The status of the member of this cluster that responds first.
-    async fn first_status(&self, cluster: u64) -> Result<raftlog_proto::v1::NodeStatus, ArchiveError> {
+    fn export_request(&self, known_revision: u64) -> ExportConsumersRequest {
+        ExportConsumersRequest {
+            feature_level_max: FeatureLevel::LATEST.get().into(),
+            known_revision: Some(known_revision),
+            archive: self.archive.clone(),
+            ..ExportConsumersRequest::default()
+        }
+    }
+
+    /// Tells every node that responds of the archive, so that the cluster still knows it after the loss of a member.
+    async fn announce_archive(&self) {
+        let endpoints = self.client.endpoints();
+        let calls = endpoints.iter().map(|node| {
+            self.client
+                .export_consumers_of(node, self.export_request(u64::MAX), ANNOUNCE_TIMEOUT)
+        });
+        futures::future::join_all(calls).await;
+    }
+
+    /// The first status from a member of this cluster that knows the operation `committed` to be committed.
+    async fn first_status(
+        &self,
+        cluster: u64,
+        committed: u64,
+    ) -> Result<raftlog_proto::v1::NodeStatus, ArchiveError> {
         let endpoints = self.client.endpoints();
         let statuses = endpoints.iter().map(|node| {
             Box::pin(async move {
@@ -90,7 +119,9 @@ impl ClusterArchiveSource {
                         "{node} is no member of cluster {cluster:016x}: see 'raftctl status'"
                     ))
                 };
-                (status.cluster_id == cluster).then_some(status).ok_or_else(other)
+                (status.cluster_id == cluster && status.commit_index >= committed)
+                    .then_some(status)
+                    .ok_or_else(other)
             })
         });
         let (status, _) = futures::future::select_ok(statuses).await?;
@@ -112,6 +143,7 @@ impl ArchiveSource for ClusterArchiveSource {
             *self.lock() = found;
         }
         let status = self.replicators().any_status().await?;
+        self.announce_archive().await;
         let committed = ArchivePosition {
             index: status.commit_index,
             running_hash: status.commit_hash,
@@ -124,8 +156,8 @@ impl ArchiveSource for ClusterArchiveSource {
         })
     }
 
-    async fn retains_all(&self, cluster: u64) -> Option<bool> {
-        self.replicators().any_retains_all(cluster).await
+    async fn keeps_history(&self, cluster: u64) -> Option<bool> {
+        self.replicators().any_keeps_history(cluster).await
     }
 
     async fn dropped(&self, cluster: u64, next: u64) -> CompactedLogPrefix {
@@ -146,24 +178,18 @@ impl ArchiveSource for ClusterArchiveSource {
         cluster: u64,
         known: u64,
     ) -> Result<Option<ExportedConsumerTable>, ArchiveError> {
-        // Nodes of earlier versions do not have the call.
-        let status = self.first_status(cluster).await?;
+        // A cluster of version 0.5.0 is archived at any level, as before its upgrade.
+        let status = self.first_status(cluster, 0).await?;
         if status.feature_level < FeatureLevel::CONSUMERS.get().into() {
             return Ok(None);
         }
-        let mut table = ExportedConsumerTable {
-            index: 0,
-            revision: u64::MAX,
-            consumers: consumers::StoredConsumers::new(),
-        };
         let mut pages = consumers::ConsumerTablePages::default();
         for _ in 0..consumers::PAGES_MAX {
             let request = ExportConsumersRequest {
-                feature_level_max: FeatureLevel::LATEST.get().into(),
-                known_revision: Some(known),
                 after: pages.last_name(),
                 next_key: pages.next_key.clone(),
                 revision: pages.revision,
+                ..self.export_request(known)
             };
             let page = self
                 .client
@@ -183,10 +209,6 @@ impl ArchiveSource for ClusterArchiveSource {
                     consumers: consumers::StoredConsumers::new(),
                 }));
             }
-            // The pages of a node before version 0.5.0 may differ in their revisions. The table gets the lowest, so that anything that has
-            // changed between them is archived with the next table.
-            table.index = table.index.max(page.commit_index);
-            table.revision = table.revision.min(page.revision);
             let invalid = |why| {
                 ArchiveError::temporary(format!(
                     "a node has sent an invalid table of consumers ({why}): check its version"
@@ -194,8 +216,11 @@ impl ArchiveSource for ClusterArchiveSource {
             };
             pages.add(&page).map_err(invalid)?;
             if !page.more {
-                table.consumers = pages.decode().map_err(invalid)?;
-                return Ok(Some(table));
+                return Ok(Some(ExportedConsumerTable {
+                    index: page.commit_index,
+                    revision: page.revision,
+                    consumers: pages.decode().map_err(invalid)?,
+                }));
             }
         }
         Err(ArchiveError::temporary(
@@ -203,10 +228,10 @@ impl ArchiveSource for ClusterArchiveSource {
         ))
     }
 
-    async fn level(&self, cluster: u64) -> Option<ReachedFeatureLevel> {
-        let status = self.first_status(cluster).await.ok()?;
+    async fn level(&self, cluster: u64, committed: u64) -> Option<ReachedFeatureLevel> {
+        let status = self.first_status(cluster, committed).await.ok()?;
         Some(ReachedFeatureLevel {
-            index: status.commit_index,
+            index: status.feature_level_after.unwrap_or(status.commit_index),
             level: FeatureLevel::new(status.feature_level.try_into().ok()?)?,
         })
     }

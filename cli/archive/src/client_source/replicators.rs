@@ -52,8 +52,8 @@ impl ArchiveSourceReplicators {
         }
     }
 
-    /// One replicator is enough: the flag may be missing on the others by mistake. `None` if none of this cluster responds.
-    pub(super) async fn any_retains_all(&self, cluster: u64) -> Option<bool> {
+    /// One replicator is enough: the others may have a cap by mistake. `None` if none of this cluster responds.
+    pub(super) async fn any_keeps_history(&self, cluster: u64) -> Option<bool> {
         let responses = join_all(self.endpoints.iter().map(|replicator| self.status(replicator))).await;
         let own = responses
             .into_iter()
@@ -124,7 +124,7 @@ mod tests {
         for (name, other, last, has_doubt) in [
             ("holds more", holds(1, 21, 20), 20, false),
             ("holds nothing", holds(1, 0, 40), 30, false),
-            ("of an earlier version", holds(1, 21, 0), 30, false),
+            ("names no dropped operation", holds(1, 21, 0), 30, false),
             ("of another cluster", holds(2, 1, 0), 30, false),
             ("holds the operation", holds(1, 11, 10), 30, true),
             (

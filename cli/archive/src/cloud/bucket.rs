@@ -16,7 +16,7 @@ use object_store::{
 
 use super::{failure::CloudRequestError, rejection::CloudErrorResponse};
 use crate::{
-    ArchiveError, BucketLocation,
+    ArchiveError, BucketLocation, CloudProvider,
     backend::{ArchiveFuture, CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
 };
 
@@ -78,6 +78,7 @@ pub(super) struct CloudObjectStore<S> {
     checksummed: Option<(S, AtomicBool)>,
     /// Whether the last replacement succeeded with [`EtagForm::Bare`].
     needs_bare_etags: AtomicBool,
+    provider: CloudProvider,
     prefix: Path,
     url: String,
     server: String,
@@ -96,6 +97,7 @@ impl<S: ObjectStore> CloudObjectStore<S> {
             store,
             checksummed: None,
             needs_bare_etags: AtomicBool::new(false),
+            provider: location.provider,
             prefix: Path::parse(&location.prefix).map_err(|error| unusable(location, &error))?,
             url: location.to_string(),
             server: server.to_owned(),
@@ -183,7 +185,7 @@ impl<S: ObjectStore> CloudObjectStore<S> {
             BucketAction::Write => "write to",
             BucketAction::Delete => "delete from",
         };
-        let object = object.map(|name| format!(" (object {name})")).unwrap_or_default();
+        let object = object.map_or_default(|name| format!(" (object {name})"));
         let message = format!("cannot {verb} {url} at {server}{object}: {why}");
         if action == BucketAction::Read
             && rejection
@@ -256,6 +258,19 @@ impl<S: ObjectStore> ObjectStoreBackend for CloudObjectStore<S> {
                     "{error}; an erasure has to overwrite objects, on S3 with If-Match"
                 ))
             })
+        })
+    }
+
+    fn is_versioned<'a>(&'a self, name: &'a str) -> ArchiveFuture<'a, bool> {
+        Box::pin(async move {
+            // Google gives every object a generation, also without versioning.
+            if self.provider == CloudProvider::Google {
+                return Ok(false);
+            }
+            let found = self.store.get_opts(&self.path(name), GetOptions::default()).await;
+            let found = found.map_err(|error| self.failed(BucketAction::Read, Some(name), &error))?;
+            // S3 overwrites an object with the version "null".
+            Ok(found.meta.version.is_some_and(|version| version != "null"))
         })
     }
 
@@ -343,5 +358,10 @@ mod tests {
         };
         assert!(at("a").is_same_as(&at("a")));
         assert!(!at("a").is_same_as(&at("b")));
+        assert_eq!(at("the S3 service of AWS").name(), "s3://backups");
+        assert_eq!(
+            at("https://Mirror:9000/secret/").name(),
+            "s3://backups at mirror:9000"
+        );
     }
 }

@@ -339,7 +339,7 @@ mod tests {
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
             use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-            for number in 1.. {
+            for number in 1..=u32::MAX {
                 let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
                 let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n{number}");
                 tokio::spawn(async move {

@@ -44,7 +44,9 @@ pub(super) fn open(
     variable: EnvVarLookup<'_>,
 ) -> Result<CloudObjectStore<GoogleCloudStorage>, ArchiveError> {
     let http = CloudHttpClient::new(TrustedCas::SYSTEM)?;
+    // Objects are deleted one at a time, and batches need the JSON API, which not every endpoint has.
     let builder = GoogleCloudStorageBuilder::new()
+        .with_disable_bulk_delete(true)
         .with_bucket_name(&location.bucket)
         .with_retry(retries());
     let mut endpoint = options.endpoint(variable, &["GOOGLE_BASE_URL"])?;

@@ -40,8 +40,8 @@ impl CloudErrorResponse {
             });
         Self {
             status,
-            code: code.map(line).unwrap_or_default(),
-            message: message.map(line).unwrap_or_default(),
+            code: code.map_or_default(line),
+            message: message.map_or_default(line),
             region: header("x-amz-bucket-region")
                 .or_else(|| element(body, "Region"))
                 .map(line),

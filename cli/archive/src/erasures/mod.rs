@@ -26,7 +26,7 @@ use crate::{
     segment::{ArchiveSegment, ArchivedOperation},
     store::ArchiveStore,
 };
-pub use progress::{ArchiveErasureProgress, progress, progress_of_rules};
+pub use progress::{ArchiveErasureProgress, progress, progress_of_predecessor, progress_of_rules};
 
 /// Erasures by the index of their operation.
 pub(crate) type ErasuresByIndex = BTreeMap<u64, ErasureSelection>;
@@ -153,7 +153,7 @@ pub(crate) async fn missed(
     contents: &ArchiveContents,
     searched: u64,
 ) -> Result<ErasuresByIndex, ArchiveError> {
-    if !contents.retains_all {
+    if !contents.keeps_history {
         return Ok(ErasuresByIndex::new());
     }
     let cluster = contents.cluster;

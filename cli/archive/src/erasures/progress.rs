@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_proto::v1::ErasurePredecessor;
+use raftlog_replicate_log::erasure::ErasureSelection;
+
 use super::{ErasuresByIndex, read};
 use crate::{
     contents::{ArchiveContents, ArchivedErasureRuleListing, covering},
     descendants::recorded_fork,
     error::ArchiveError,
-    operations,
+    names, operations,
     store::ArchiveStore,
 };
 
@@ -22,6 +25,10 @@ pub enum ArchiveErasureProgress {
     Predecessor(u64),
     /// An archiver of an earlier version wrote the object with this name without subjects, so no rule finds the operations in it.
     WithoutSubjects(String),
+    /// The cluster was restored or recovered to before the erasure with this index in its predecessor, and has not obeyed it.
+    Forgotten(u64),
+    /// No current object has the data, but the bucket keeps those that were replaced.
+    InOldVersions,
     /// No object has the data.
     Applied,
 }
@@ -44,7 +51,105 @@ pub async fn progress(
     if let Some(name) = without_subjects(store, &contents, &erasures).await? {
         return Ok(ArchiveErasureProgress::WithoutSubjects(name));
     }
-    Ok(of_rules(rules, index))
+    match of_rules(rules, index) {
+        ArchiveErasureProgress::Applied => after_pass(store, cluster, index).await,
+        unfinished => Ok(unfinished),
+    }
+}
+
+/// Looks for erasures that a restored or recovered cluster lacks in its log. `last` is the last erasure that `successor` has, or 0.
+pub async fn progress_of_predecessor(
+    store: &ArchiveStore,
+    successor: u64,
+    predecessor: ErasurePredecessor,
+    last: u64,
+) -> Result<ArchiveErasureProgress, ArchiveError> {
+    let cluster = predecessor.cluster_id;
+    let all = store.clusters().await?;
+    if predecessor.restore_may_have_erased && !all.contains(&cluster) && !all.contains(&successor) {
+        return Ok(ArchiveErasureProgress::NotStored);
+    }
+    let contents = store.contents(cluster).await?;
+    let rules = &contents.rules;
+    if !predecessor.restore_may_have_erased {
+        let own = store.rule_names(successor).await?;
+        let repeats = read(store, successor, own.stored.range(..=last).map(|(_, name)| *name)).await?;
+        let later = rules
+            .stored
+            .values()
+            .filter(|name| name.index > predecessor.index);
+        let later = read(store, cluster, later.copied()).await?;
+        if let Some((index, _)) = later
+            .iter()
+            .find(|(_, erasure)| is_forgotten(erasure, predecessor.index, &repeats))
+        {
+            // An erasure that the archive lacks may be the repeat.
+            return Ok(if last > predecessor.index && !own.stored.contains_key(&last) {
+                ArchiveErasureProgress::NotStored
+            } else {
+                ArchiveErasureProgress::Forgotten(*index)
+            });
+        }
+    }
+    if rules.pending().next().is_some() || has_other_data(store, &contents, predecessor).await? {
+        return Ok(ArchiveErasureProgress::Predecessor(cluster));
+    }
+    match rules.applied.last() {
+        Some(index) => after_pass(store, cluster, *index).await,
+        None => Ok(ArchiveErasureProgress::Applied),
+    }
+}
+
+/// Whether an erasure selects operations up to the index `fork` that none of `repeats` selects. Their `from` does not count, because
+/// whatever matches before it was erased earlier.
+fn is_forgotten(erasure: &ErasureSelection, fork: u64, repeats: &ErasuresByIndex) -> bool {
+    let through = erasure.through.min(fork);
+    if erasure.from > through {
+        return false;
+    }
+    let as_wide = repeats.values().filter(|it| {
+        it.through >= through && it.before.unwrap_or(u64::MAX) >= erasure.before.unwrap_or(u64::MAX)
+    });
+    let has_subject = |subject: &String| as_wide.clone().any(|it| it.matches_subject(subject));
+    let has_prefix = |prefix: &String| {
+        let mut prefixes = as_wide.clone().flat_map(|it| &it.prefixes);
+        prefixes.any(|it| prefix.starts_with(it))
+    };
+    let has_index = |index: &u64| {
+        repeats
+            .values()
+            .any(|it| *index <= it.through && it.indexes.contains(index))
+    };
+    !(erasure.subjects.iter().all(has_subject)
+        && erasure.prefixes.iter().all(has_prefix)
+        && erasure.indexes.range(erasure.from..=through).all(has_index))
+}
+
+/// Whether the restore has erased data that these contents have. That changes the running hash.
+async fn has_other_data(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    predecessor: ErasurePredecessor,
+) -> Result<bool, ArchiveError> {
+    if !predecessor.restore_may_have_erased || contents.bytes == 0 {
+        return Ok(false);
+    }
+    let operations = operations::of_object(store, contents, predecessor.index).await?;
+    let mut positions = operations.iter().map(|it| it.position);
+    Ok(!positions.any(|it| it.index == predecessor.index && it.running_hash == predecessor.running_hash))
+}
+
+/// The state once the erasure with this index is applied. Its record is written last, so it has a version if a replacement has left one.
+async fn after_pass(
+    store: &ArchiveStore,
+    cluster: u64,
+    index: u64,
+) -> Result<ArchiveErasureProgress, ArchiveError> {
+    Ok(if store.is_versioned(&names::applied(cluster, index)).await? {
+        ArchiveErasureProgress::InOldVersions
+    } else {
+        ArchiveErasureProgress::Applied
+    })
 }
 
 /// Like [`progress`], by the names of the rules alone. That is cheap, but finds no state that needs manual action.

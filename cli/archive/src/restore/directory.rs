@@ -8,7 +8,7 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
-    DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalAppend, WalOptions,
+    DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalAppend, WalOptions, archived,
     identity::{DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind},
     retain_all,
     snapshots::{
@@ -159,12 +159,13 @@ impl<'a> NodeDirectoryWriter<'a> {
         Ok(())
     }
 
-    /// Makes the directory that of a node, which is the only voter of a new cluster.
+    /// Makes the directory that of a node, which is the only voter of a new cluster, and knows the name of the `archive`.
     pub(super) fn finish(
         self,
         restored: RestoredNodeIdentity,
         parent: ClusterId,
         node: RaftMember,
+        archive: &str,
     ) -> Result<(), ArchiveError> {
         let member = RaftMember {
             id: restored.member,
@@ -182,7 +183,10 @@ impl<'a> NodeDirectoryWriter<'a> {
             bootstrap: vec![member.clone()],
             ..DataDirectoryIdentity::new(ServerBinaryKind::Node, member.node, member.id)
         };
-        let stored = self.disk.execute(&identity.store());
+        let stored = self
+            .disk
+            .execute(&archived::store_origin(archive))
+            .and_then(|_| self.disk.execute(&identity.store()));
         stored
             .map(drop)
             .map_err(|error| ArchiveError::permanent(error.to_string()))

@@ -49,7 +49,7 @@ impl LogRebuilder {
         }
     }
 
-    /// Erases these of the next operations. `has_all_data` is false if the log begins with other hashes than the archived cluster had.
+    /// These of the next operations were erased. `has_all_data` is false if the log begins with other hashes than the archived cluster had.
     pub(super) fn erase(&mut self, erasure: RestoreErasureSelection, has_all_data: bool) {
         self.erasure = erasure;
         self.has_all_data = has_all_data;
@@ -147,14 +147,15 @@ impl LogRebuilder {
             if last.expiry_record().is_some() || submission.iter().any(ArchivedOperation::is_of_schedule) {
                 self.raise_level(term, FeatureLevel::EXPIRY)?;
             }
+            if submission.iter().any(ArchivedOperation::has_derived_id) {
+                self.raise_level(term, FeatureLevel::DERIVED_IDS)?;
+            }
             let payload = self.payload(submission, last)?;
             self.push(term, payload)?;
             if position.index == self.mark {
                 self.marked = Some((self.last, self.state.clone()));
             }
-            self.has_all_data &= !submission
-                .iter()
-                .any(|operation| operation.is_erased || self.erasure.matches(operation));
+            self.has_all_data &= !submission.iter().any(|operation| operation.is_erased);
             let state = &self.state;
             let has_other_hashes = state.running_hash != position.running_hash
                 || (self.has_all_attributes && state.attributes_hash != position.attributes_hash);
@@ -168,17 +169,15 @@ impl LogRebuilder {
         Ok(())
     }
 
-    /// Moves the state past operations among which there are holes. They get no entries, so a snapshot has to follow. Erases them as
-    /// [`LogRebuilder::add`] would, and gives them the hashes of this log.
+    /// Moves the state past operations among which there are holes. They get no entries, so a snapshot has to follow. Gives them
+    /// the hashes of this log.
     pub(super) fn pass_over(&mut self, operations: &mut [ArchivedOperation]) -> Result<(), ArchiveError> {
         for operation in operations {
             self.raise_level(Term(operation.term), FeatureLevel::EXPIRY)?;
-            let is_selected = self.erasure.matches(operation);
-            self.has_all_data &=
-                !(is_selected || operation.is_erased || self.erasure.may_match_in(operation));
-            if is_selected {
-                operation.erase();
+            if operation.has_derived_id() {
+                self.raise_level(Term(operation.term), FeatureLevel::DERIVED_IDS)?;
             }
+            self.has_all_data &= !(operation.is_erased || self.erasure.may_match_in(operation));
             self.rehash(operation);
             self.last = LogPosition {
                 index: self.last.index + operation.expired_operations.max(1),
@@ -223,8 +222,8 @@ impl LogRebuilder {
         }
     }
 
-    /// Records that operations without entries have used expiry or schedules. A snapshot has to follow.
-    pub(super) fn reject_old_archivers(&mut self) -> Result<(), ArchiveError> {
+    /// Records that operations without entries have used expiry or schedules, as their entries would have. A snapshot has to follow.
+    pub(super) fn record_expiry_or_schedules(&mut self) -> Result<(), ArchiveError> {
         self.raise_level(self.last.term, FeatureLevel::EXPIRY)?;
         self.state.feature_gate = FeatureGateState::Used;
         Ok(())
@@ -238,10 +237,13 @@ impl LogRebuilder {
     ) -> Result<Payload, ArchiveError> {
         let session = self.stamp.take();
         if !self.state.has_attributes() {
-            let (_, data) = self.erasure.content(last);
+            let data = last.data.clone();
             return Ok(Payload::Operation(entry::PlainOperation { data, session }));
         }
-        let parts = submission.iter().map(|operation| self.erasure.content(operation));
+        let parts = submission.iter().map(|operation| {
+            let envelope = operation.attributes.as_ref().map(|own| own.envelope.clone());
+            (envelope.unwrap_or_default(), operation.data.clone())
+        });
         let operations = SubmissionOperations::new(&parts.collect::<Vec<_>>())
             .map_err(|why| unusable(last.position.index, &why))?;
         let OperationAttributes { submitter, time, .. } =

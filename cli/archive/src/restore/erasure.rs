@@ -13,9 +13,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_replicate_log::erasure::{TOMBSTONE_DATA, tombstone_envelope};
 use raftlog_replicate_log::schedule::owning_subject;
 
 use super::ArchiveRestore;
@@ -60,13 +57,12 @@ impl RestoreErasureSelection {
         hole.is_hole() && (!self.subjects.is_empty() || inside.next().is_some())
     }
 
-    /// The envelope and the data with which an operation is restored.
-    pub(super) fn content(&self, operation: &ArchivedOperation) -> (EncodedSubjectAndHeaders, Bytes) {
-        if self.matches(operation) {
-            return (tombstone_envelope(operation.subject()), TOMBSTONE_DATA.into());
+    /// Turns the selected operations into tombstones, and drops the blocks if they have any.
+    pub(super) fn mask(&self, segment: &mut ArchiveSegment) {
+        for operation in segment.operations.iter_mut().filter(|it| self.matches(it)) {
+            operation.erase();
+            segment.blocks.clear();
         }
-        let envelope = operation.attributes.as_ref().map(|own| own.envelope.clone());
-        (envelope.unwrap_or_default(), operation.data.clone())
     }
 }
 

@@ -29,6 +29,17 @@ pub(super) fn at(
     Ok((level > IMPLIED_MAX).then_some(level))
 }
 
+/// Whether the cluster may have reached this level only after the target, whose last operation is `index`.
+pub(super) fn may_follow(
+    records: &[FeatureLevelRecord],
+    target: RestoreTarget,
+    index: u64,
+    level: FeatureLevel,
+) -> bool {
+    let mut later = records.iter().filter(|record| !precedes(record, target, index));
+    later.any(|record| record.reached.level <= level)
+}
+
 /// The level above [`IMPLIED_MAX`] that the settings of these consumers need. Below it, their workers could not declare them.
 pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
     if table(consumers)

@@ -8,7 +8,7 @@
 //! and `exec` have no state of their own, and must not repeat what the restored operations did outside. For them the directory contains the
 //! latest operations, marked as executed, after a snapshot that stands for all earlier operations.
 //!
-//! A cluster that retains all operations gets all of them. If the archive lacks the first operations, the log begins as early as possible.
+//! A cluster that keeps its history gets all of them. If the archive lacks the first operations, the log begins as early as possible.
 //! The newest snapshot of a state machine is stored next to that log, and the replicator decides whether to start from it.
 //! From feature level 5 on, [`ArchiveRestore::write_moved`] gives that history to the replicator instead.
 //!
@@ -131,8 +131,8 @@ pub struct ArchiveRestore<'a> {
     /// For a state machine whose whole history is restored, and begins after operation 1: the first snapshot in that history. Or the
     /// snapshot before the operations that consumers need, if `nearest` is too late for them.
     oldest: Option<ArchivedSnapshot>,
-    /// The cluster retains all operations, and gets all that the archive has.
-    retains_all: bool,
+    /// The cluster keeps its history, and gets all that the archive has.
+    keeps_history: bool,
     /// The feature level at the target, unless operations and consumers imply it.
     pub level: Option<FeatureLevel>,
     /// The first operation with attributes, if the archive shows it.
@@ -215,6 +215,7 @@ impl<'a> ArchiveRestore<'a> {
 
         let nearest = first_matching(store, contents, before().rev().chain(after)).await?;
         let nearest = nearest.ok_or_else(no_snapshot)?;
+        let nearest = before_raise(store, contents, target, index, nearest, before().rev()).await?;
         let mut problems = survey.defects.iter().map(ArchiveDefect::describe).collect();
         let in_snapshot = nearest.consumers(store, cluster)?;
         let search = ArchivedConsumerTableLookup {
@@ -228,14 +229,14 @@ impl<'a> ArchiveRestore<'a> {
         let first_needed = chosen.first_needed();
         let is_too_late = first_needed <= nearest.metadata.position.index;
         let mut oldest = None;
-        if is_too_late && !contents.retains_all && nearest.is_of_state_machine() {
+        if is_too_late && !contents.keeps_history && nearest.is_of_state_machine() {
             let earlier = before().rev().filter(|name| name.index < first_needed);
             oldest = unless_temporary(first_matching(store, contents, earlier).await)?
                 .ok()
                 .flatten();
         }
         if oldest.is_none()
-            && (contents.retains_all || is_too_late)
+            && (contents.keeps_history || is_too_late)
             && chain.first > 1
             && nearest.is_of_state_machine()
         {
@@ -291,7 +292,7 @@ impl<'a> ArchiveRestore<'a> {
             schedule_heads: survey.schedule_heads(),
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
-            retains_all: contents.retains_all,
+            keeps_history: contents.keeps_history,
             level: feature_level::at(&contents.levels, target, index, nearest.state.feature_level)?,
             uncompressed: survey.uncompressed_log(),
             contents: survey.contents,
@@ -318,7 +319,7 @@ impl<'a> ArchiveRestore<'a> {
     /// Restores no operations that only clients would read.
     pub fn omit_history(&mut self) {
         self.has_history = false;
-        self.retains_all = false;
+        self.keeps_history = false;
     }
 
     /// The operation after which the restored log begins at the latest.
@@ -326,9 +327,9 @@ impl<'a> ArchiveRestore<'a> {
         self.log_begins_after(SMALLEST_VOLUME)
     }
 
-    /// For a cluster that retains all operations, the operation after which its restored history begins: 0 if it is complete.
+    /// For a cluster that keeps its history, the operation after which its restored history begins: 0 if it is complete.
     pub fn whole_history_after(&self) -> Option<u64> {
-        self.retains_all.then(|| self.log_begins_after(LARGEST_VOLUME))
+        self.keeps_history.then(|| self.log_begins_after(LARGEST_VOLUME))
     }
 
     /// The operations that are restored without their attributes.
@@ -366,7 +367,7 @@ impl<'a> ArchiveRestore<'a> {
     /// The snapshot from which the operations lead to the target: the newest, unless a state machine has to apply more, because the whole
     /// history is restored or consumers need it.
     fn base(&self) -> Option<&ArchivedSnapshot> {
-        let begins_early = self.retains_all || self.first_needed <= self.nearest.metadata.position.index;
+        let begins_early = self.keeps_history || self.first_needed <= self.nearest.metadata.position.index;
         if begins_early && self.is_replayed() && (self.first == 1 || self.oldest.is_some()) {
             return self.oldest.as_ref();
         }
@@ -377,7 +378,7 @@ impl<'a> ArchiveRestore<'a> {
     fn within_log(&self) -> Option<&ArchivedSnapshot> {
         let index = self.nearest.metadata.position.index;
         let is_within = self.start().index < index && index <= self.target.index;
-        (self.retains_all && self.is_replayed() && is_within).then_some(&self.nearest)
+        (self.keeps_history && self.is_replayed() && is_within).then_some(&self.nearest)
     }
 
     /// Writes the data directory of `node`, which must be empty. `seen` is called with the length of each object that was read.
@@ -391,7 +392,7 @@ impl<'a> ArchiveRestore<'a> {
         self.check_erasures()?;
         self.check_holes_in_log()?;
         let mut disk = BufferedDisk::new(disk);
-        if self.retains_all {
+        if self.keeps_history {
             retain_all::remember(&mut disk).map_err(|error| ArchiveError::permanent(error.to_string()))?;
         }
         let mut directory = NodeDirectoryWriter::create(&mut disk, MemberId::random(random))?;
@@ -426,7 +427,7 @@ impl<'a> ArchiveRestore<'a> {
                 .save()?;
         }
         let restored = self.identity(directory.member(), &entries, random)?;
-        directory.finish(restored, self.parent()?, node)?;
+        directory.finish(restored, self.parent()?, node, &self.store.name())?;
         Ok(restored)
     }
 
@@ -512,7 +513,7 @@ impl<'a> ArchiveRestore<'a> {
             return self.start().index;
         }
         let log = contents::covering(&self.uncompressed, &(self.first..=self.target.index));
-        let volume_bytes = if self.retains_all {
+        let volume_bytes = if self.keeps_history {
             None
         } else if self.has_history {
             Some(volume_bytes)
@@ -753,6 +754,9 @@ impl<'a> ArchiveRestore<'a> {
             if let Some(expiry) = &self.expiry {
                 expiry.mask(&mut segment);
             }
+            if let Some(erased) = &self.erased {
+                erased.erasure.mask(&mut segment);
+            }
             take(segment)
         };
         operations::read_segments(self.store, &self.contents, &self.rules, wanted, last, &mut take).await
@@ -802,6 +806,34 @@ fn missing(store: &ArchiveStore, contents: &ArchiveContents, index: u64) -> Arch
     store
         .missing(contents.cluster, contents.name_of_missing(index))
         .with_advice(operations::REMEDY)
+}
+
+/// Replaces `nearest` by one of the `candidates`, which descend, if it may have a feature level from after the target. A raise is no
+/// operation, so a snapshot that ends with the target's operation `index` may follow it. Restoring that level would bar the way back to
+/// the previous version.
+async fn before_raise(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    target: RestoreTarget,
+    index: u64,
+    nearest: ArchivedSnapshot,
+    candidates: impl Iterator<Item = &SnapshotObjectName>,
+) -> Result<ArchivedSnapshot, ArchiveError> {
+    let level = nearest.state.feature_level;
+    if nearest.name.index != index || !feature_level::may_follow(&contents.levels, target, index, level) {
+        return Ok(nearest);
+    }
+    for name in candidates {
+        let read = unless_temporary(first_matching(store, contents, [name].into_iter()).await)?;
+        let Ok(Some(snapshot)) = read else { continue };
+        if snapshot.state.feature_level < level {
+            return Ok(snapshot);
+        }
+        if snapshot.name.index < index {
+            break;
+        }
+    }
+    Ok(nearest)
 }
 
 /// Reads the first of these snapshots that belongs to the archived operations.

@@ -8,7 +8,11 @@
 
 use raftlog_application::restored;
 use raftlog_core::RetainedHistoryStart;
-use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::RaftMember};
+use raftlog_raft::{
+    feature::FeatureLevel,
+    ids::{MemberId, OperationIndex},
+    membership::RaftMember,
+};
 use raftlog_storage::DiskBackend;
 
 use super::{
@@ -20,7 +24,7 @@ use crate::{error::ArchiveError, segment::ArchiveSegment};
 impl ArchiveRestore<'_> {
     /// Whether [`ArchiveRestore::write_moved`] applies. The node of a state machine can discard no operation without a snapshot after it.
     pub fn can_move_history(&self) -> bool {
-        self.retains_all
+        self.keeps_history
             && self.level >= Some(FeatureLevel::CHUNKS)
             && (!self.is_replayed() || self.has_snapshot_within_log())
     }
@@ -49,12 +53,12 @@ impl ArchiveRestore<'_> {
         let mut directory = NodeDirectoryWriter::create(&mut disk, MemberId::random(random))?;
         directory.record_moved_history(start)?;
         let mut sealing = RestoredChunkWriter::new(replicator, MemberId::random(random), start.position);
-        if let Some(expiry) = &self.expiry {
-            sealing.apply_cutoffs(&expiry.cutoffs);
-        }
         let snapshot = self
             .within_log()
             .map_or(self.target, |newest| newest.metadata.position);
+        if let Some(expiry) = &self.expiry {
+            sealing.apply_cutoffs(&expiry.cutoffs, OperationIndex(snapshot.index));
+        }
         let needs_entries =
             self.is_replayed() || self.erased.is_some() || self.without_attributes().is_some();
         let mut entries = if needs_entries {
@@ -75,7 +79,7 @@ impl ArchiveRestore<'_> {
             self.seal_unchanged(&mut sealing, random, seen).await?
         };
         if self.expiry.is_some() || self.overdue_schedules.is_some() {
-            entries.reject_old_archivers()?;
+            entries.record_expiry_or_schedules()?;
             // The snapshot covers the entry that has raised the level.
             entries.take();
         }
@@ -104,7 +108,7 @@ impl ArchiveRestore<'_> {
 
         let restored = self.identity(directory.member(), &entries, random)?;
         sealing.finish(node.node, restored.cluster)?;
-        directory.finish(restored, self.parent()?, node)?;
+        directory.finish(restored, self.parent()?, node, &self.store.name())?;
         Ok(restored)
     }
 

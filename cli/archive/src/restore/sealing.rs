@@ -5,7 +5,7 @@
 
 use raftlog_application::entry::LogEntry;
 use raftlog_history::{HistoryDirectoryWriter, OfflineReplicatorLogError};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::DiskBackend;
@@ -23,6 +23,8 @@ pub(super) struct RestoredChunkWriter<'a> {
     disk: &'a mut dyn DiskBackend,
     writer: HistoryDirectoryWriter,
     cutoffs: ExpiryCutoffs,
+    /// No later operation becomes a hole.
+    holes_through: OperationIndex,
 }
 
 impl<'a> RestoredChunkWriter<'a> {
@@ -33,17 +35,21 @@ impl<'a> RestoredChunkWriter<'a> {
             disk,
             writer,
             cutoffs: ExpiryCutoffs::new(),
+            holes_through: OperationIndex(0),
         }
     }
 
-    /// Gives the directory these cutoffs, and turns the operations below them into holes.
-    pub(super) fn apply_cutoffs(&mut self, cutoffs: &ExpiryCutoffs) {
+    /// Gives the directory these cutoffs, and turns the operations below them into holes, up to the snapshot. A state machine has to
+    /// apply the later ones, which the replicator removes afterwards.
+    pub(super) fn apply_cutoffs(&mut self, cutoffs: &ExpiryCutoffs, snapshot: OperationIndex) {
+        self.holes_through = snapshot;
         self.writer.carry_cutoffs(cutoffs);
         self.cutoffs.merge(cutoffs);
     }
 
     fn has_expired(&self, operation: &LogOperation) -> bool {
-        !self.cutoffs.is_empty() && self.cutoffs.has_expired(operation.index, operation.subject())
+        operation.index <= self.holes_through
+            && self.cutoffs.has_expired(operation.index, operation.subject())
     }
 
     /// The position of the last operation.

@@ -84,6 +84,7 @@ impl ArchivedOperation {
             let headers = headers.iter().map(|(name, value)| (*name, *value));
             attributes = Some(OperationAttributes {
                 envelope: EncodedSubjectAndHeaders::new(&logged.subject, headers)
+                    .and_then(|envelope| envelope.with_derived_id(&logged.derived_id))
                     .map_err(|why| invalid(&why))?,
                 time: UnixMicros(logged.time_micros),
                 submitter: SubmitterIdentity::new(logged.submitter.into()).map_err(|why| invalid(&why))?,
@@ -211,6 +212,13 @@ impl ArchivedOperation {
             .is_some_and(|own| own.envelope.has_many_headers())
     }
 
+    /// Whether it has an ID that comes from its cause.
+    pub(crate) fn has_derived_id(&self) -> bool {
+        self.attributes
+            .as_ref()
+            .is_some_and(|own| own.envelope.derived_id().is_some())
+    }
+
     /// The time that the leader gave it.
     pub fn log_time(&self) -> Option<UnixMicros> {
         let time = self.attributes.as_ref().map(|own| own.time);
@@ -266,6 +274,7 @@ impl From<ArchivedOperation> for LoggedOperation {
             submitter: attributes.submitter.as_str().to_owned(),
             submission_continues: attributes.continues,
             attributes_hash: attributes.hash,
+            derived_id: attributes.envelope.derived_id().unwrap_or_default().to_owned(),
             resume_token: String::new(),
             erased: operation.is_erased,
             expired_operations: operation.expired_operations,

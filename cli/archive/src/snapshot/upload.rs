@@ -115,7 +115,7 @@ impl<D: SnapshotDataStream> UnarchivedSnapshot<D> {
             times,
             &body,
         );
-        // Also before the first operation with attributes, earlier binaries cannot read the replicated state.
+        // A restore takes a plain manifest as proof that no operation up to it had attributes.
         if state.has_attributes() {
             head.format = ArchiveObjectFormat::Attributes;
             head.log_times = (state.time, state.time);

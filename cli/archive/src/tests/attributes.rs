@@ -23,13 +23,10 @@ pub(super) fn cluster(operations: u64, from: u64, executor: &'static str) -> Moc
     cluster
 }
 
-/// Continues the plain log up to `last`, as earlier versions do at any feature level.
+/// Continues the plain log up to `last`, as version 0.1.0 did at any feature level.
 pub(super) async fn archive_as_released(store: &ArchiveStore, after: usize, last: u64) {
     let log = MockArchiveSource::new(last, 1, "log").log;
-    let before = after
-        .checked_sub(1)
-        .map(|at| log[at].position)
-        .unwrap_or_default();
+    let before = after.checked_sub(1).map_or_default(|at| log[at].position);
     let object = segment::encode(CLUSTER, before, &log[after..]).unwrap();
     let name = names::log(CLUSTER, before.index + 1);
     assert_eq!(
@@ -145,7 +142,7 @@ async fn restores_end_with_a_submission_and_have_the_hashes_and_time_of_the_clus
             archive(&cluster(operations, 8, executor), &store).await;
         }
         let whole = cluster(30, 8, executor);
-        assert_eq!(verified(&store).await, (30, 2, Vec::new()));
+        assert_eq!(verified(&store).await, (30, 1, Vec::new()));
         assert_eq!(read(&store, 1..=30).await, logged(&whole.log));
         assert!(!objects.objects().contains_key(&names::log(CLUSTER, 8)));
         for (asked, index) in [
@@ -232,7 +229,7 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
     let whole = cluster(30, 8, "log");
     archive(&whole, &store).await;
     assert_eq!(read(&store, 1..=30).await, logged(&whole.log));
-    assert_eq!(verified(&store).await, (30, 2, Vec::new()));
+    assert_eq!(verified(&store).await, (30, 1, Vec::new()));
     assert_eq!(offered(&store).await, (vec![(1, 30)], String::new()));
     let restore = prepare(&store, RestoreTarget::Last).await;
     assert_eq!(restore.without_attributes(), None);
@@ -241,6 +238,7 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
         whole.last().position.attributes_hash
     );
 
+    store_snapshot(&whole, &store).await;
     retention::apply(&store, CLUSTER, HOUR).await.unwrap();
     let left: Vec<_> = objects
         .objects()
@@ -283,7 +281,7 @@ async fn operations_that_stay_without_attributes_are_restored_with_a_warning() {
         let missed = events
             .iter()
             .find(|event| matches!(event, ArchiverEvent::Missed(..)));
-        assert_eq!(missed, Some(&ArchiverEvent::Missed(12, 13)).filter(|_| last < 13));
+        assert_eq!(missed, (last < 13).then_some(&ArchiverEvent::Missed(12, 13)));
         let found = verify::verify(&store, CLUSTER, &mut |_| {}).await.unwrap();
         assert_eq!((found.without_attributes, found.problems), (last - 7, Vec::new()));
         assert_eq!(offered(&store).await, (chains.to_vec(), String::new()));
@@ -345,7 +343,7 @@ async fn lost_segment_with_attributes_is_named_and_archived_again() {
 }
 
 #[tokio::test]
-async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_history_back() {
+async fn cluster_that_keeps_its_history_loses_only_snapshots_and_gets_its_history_back() {
     // The operations that replicators had dropped, the snapshots that stay, and the beginning of the restored log.
     for (executor, dropped, snapshots, begins_after) in [
         ("log", 0, 1, 0),
@@ -355,7 +353,7 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
         let (_, store) = store();
         for hour in 1..=4_i64 {
             let cluster = MockArchiveSource {
-                retains_all: Mutex::new(Some(true)),
+                keeps_history: Mutex::new(Some(true)),
                 first: dropped + 1,
                 dropped: Some(dropped),
                 ..cluster(10 * hour.unsigned_abs(), 8, executor)
@@ -377,20 +375,20 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
 }
 
 #[tokio::test]
-async fn retain_all_is_noted_at_the_start_of_a_session() {
+async fn kept_history_is_noted_at_the_start_of_a_session() {
     let (_, store) = store();
     archive(&MockArchiveSource::new(10, 1, "log"), &store).await;
     let lost = MockArchiveSource {
-        retains_all: Mutex::new(Some(true)),
+        keeps_history: Mutex::new(Some(true)),
         is_lost: true,
         ..MockArchiveSource::new(20, 1, "log")
     };
     assert!(failure(&lost, &store).await.contains("no replicator answers"));
-    assert!(store.contents(CLUSTER).await.unwrap().retains_all);
+    assert!(store.contents(CLUSTER).await.unwrap().keeps_history);
 }
 
 #[tokio::test(start_paused = true)]
-async fn retain_all_is_noted_within_a_minute_of_a_change() {
+async fn kept_history_is_noted_within_a_minute_of_a_change() {
     let (_, store) = store();
     let cluster = MockArchiveSource {
         is_live: true,
@@ -399,19 +397,19 @@ async fn retain_all_is_noted_within_a_minute_of_a_change() {
     archive(&cluster, &store).await;
     let change = async {
         sleep(Duration::from_secs(150)).await;
-        assert!(!store.contents(CLUSTER).await.unwrap().retains_all);
-        *cluster.retains_all.lock().unwrap() = Some(true);
+        assert!(!store.contents(CLUSTER).await.unwrap().keeps_history);
+        *cluster.keeps_history.lock().unwrap() = Some(true);
         sleep(Duration::from_mins(1)).await;
-        assert!(store.contents(CLUSTER).await.unwrap().retains_all);
+        assert!(store.contents(CLUSTER).await.unwrap().keeps_history);
     };
     Box::pin(join(run(&cluster, &store, settings(false), || 1000), change)).await;
 }
 
 #[tokio::test]
-async fn nothing_is_deleted_while_no_replicator_says_whether_it_retains_all() {
+async fn nothing_is_deleted_while_no_replicator_says_whether_it_keeps_history() {
     let (_, store) = faults::three_hours().await;
     let silent = MockArchiveSource {
-        retains_all: Mutex::new(None),
+        keeps_history: Mutex::new(None),
         ..MockArchiveSource::new(40, 1, "log")
     };
     let settings = ArchiverConfig {
@@ -419,7 +417,7 @@ async fn nothing_is_deleted_while_no_replicator_says_whether_it_retains_all() {
         ..settings(true)
     };
     let events = run(&silent, &store, settings, || 4 * HOUR).await;
-    let says_so = |event: &ArchiverEvent| matches!(event, ArchiverEvent::NotDeleted(why) if why.to_string().contains("--retain-all"));
+    let says_so = |event: &ArchiverEvent| matches!(event, ArchiverEvent::NotDeleted(why) if why.to_string().contains("has a cap"));
     assert!(events.iter().any(says_so), "{events:?}");
     assert_eq!(verified(&store).await, (40, 4, Vec::new()));
 }

@@ -311,7 +311,7 @@ type TableHistoryStep = (u64, i64, At, u64);
 async fn history(steps: &[TableHistoryStep]) -> ArchiveStore {
     let (_, store) = store();
     let cluster = cluster(30, 1, "log");
-    *cluster.retains_all.lock().unwrap() = Some(true);
+    *cluster.keeps_history.lock().unwrap() = Some(true);
     archive(&cluster, &store).await;
     let mut previous = ObservedConsumerTableRevision::default();
     for (revision, &(index, hour, start, position)) in (1..).zip(steps) {

@@ -2,8 +2,9 @@
 
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_application::feature_gate::FeatureGateState;
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::restored::is_after_erasure;
-use raftlog_history::ReplicatorLogConfig;
+use raftlog_history::{ReplicatorLog, ReplicatorLogConfig};
 use raftlog_raft::ids::ClusterId;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
@@ -19,9 +20,9 @@ use crate::restore::RestoreErasureSelection;
 use crate::restore::RestoreExpiryPolicy::{self, Apply, Ignore};
 
 impl MockArchiveSource {
-    pub(super) fn event_store(subjects: &str) -> Self {
+    pub(super) fn keeping_history(subjects: &str) -> Self {
         let mut cluster = Self {
-            retains_all: Mutex::new(Some(true)),
+            keeps_history: Mutex::new(Some(true)),
             level: Some(FeatureLevel::EXPIRY),
             ..Self::new(0, 1, "none")
         };
@@ -53,7 +54,7 @@ impl MockArchiveSource {
 
     /// The time of a submission is its first index.
     fn append(&mut self, mut attributes: OperationAttributes, data: Bytes) {
-        let before = self.log.last().map(|it| it.position).unwrap_or_default();
+        let before = self.log.last().map_or_default(|it| it.position);
         let unfinished = self.log.last().filter(|it| !it.ends_submission());
         attributes.time = unfinished
             .and_then(ArchivedOperation::log_time)
@@ -108,8 +109,8 @@ pub(super) async fn planned(
     restore
 }
 
-/// The history of the restored replicator, at whose end the restored node has to continue.
-pub(super) async fn history(restore: &ArchiveRestore<'_>) -> Vec<LogOperation> {
+/// Writes both directories. Returns the state of the node, and the log and the history of the replicator.
+async fn restored(restore: &ArchiveRestore<'_>) -> (ReplicatedState, ReplicatorLog, Vec<LogOperation>) {
     let (_directory, mut node) = empty_disk();
     let (_directory, mut replicator) = empty_disk();
     let random = &mut rand::rng();
@@ -117,20 +118,24 @@ pub(super) async fn history(restore: &ArchiveRestore<'_>) -> Vec<LogOperation> {
         .write_moved(&mut node, &mut replicator, member(), random, &mut |_| {})
         .await
         .unwrap();
-    let config = ReplicatorLogConfig {
-        retain_all: true,
-        ..ReplicatorLogConfig::new(1)
-    };
-    let (_, mut log, durable) = raftlog_history::open(&config, &mut replicator, random).unwrap();
-    let (_, state) = read_node(&mut node);
-    assert_eq!(state.running_hash, durable.commit.running_hash);
-    assert_eq!(state.attributes_hash, durable.commit.attributes_hash);
-    assert_eq!(state.executed_by_parent(), durable.commit.index);
+    let config = ReplicatorLogConfig::new(1);
+    let (_, mut log, _) = raftlog_history::open(&config, &mut replicator, random).unwrap();
+    let history = log.read_blocking(&mut replicator, OperationIndex(1)).unwrap();
+    (read_node(&mut node).1, log, history)
+}
+
+/// The history of the restored replicator, at whose end the restored node has to continue.
+pub(super) async fn history(restore: &ArchiveRestore<'_>) -> Vec<LogOperation> {
+    let (state, _, history) = restored(restore).await;
+    let end = history.last().unwrap().position();
+    assert_eq!(state.running_hash, end.running_hash);
+    assert_eq!(state.attributes_hash, end.attributes_hash);
+    assert_eq!(state.executed_by_parent(), end.index);
     assert_eq!(
         state.feature_gate == FeatureGateState::Used,
         restore.expiry.is_some() || restore.overdue_schedules.is_some()
     );
-    log.read_blocking(&mut replicator, OperationIndex(1)).unwrap()
+    history
 }
 
 /// The first letter of each subject, `-` for a tombstone, and the length of each hole.
@@ -146,7 +151,7 @@ pub(super) fn outline(history: &[LogOperation]) -> String {
 #[tokio::test]
 async fn a_restore_applies_the_last_cutoffs_before_its_target_unless_it_ignores_them() {
     let (_, store) = store();
-    let mut cluster = MockArchiveSource::event_store("jjJoojjo");
+    let mut cluster = MockArchiveSource::keeping_history("jjJoojjo");
     archive(&cluster, &store).await;
     cluster.expire_jobs(3);
     archive(&cluster, &store).await;
@@ -179,10 +184,44 @@ async fn a_restore_applies_the_last_cutoffs_before_its_target_unless_it_ignores_
     }
 }
 
+/// The history that a restore gives the replicator of a state machine.
+async fn history_of_state_machine(store: &ArchiveStore) -> String {
+    let (_, log, history) = restored(&planned(store, RestoreTarget::Last, Apply).await).await;
+    assert_eq!(
+        log.expiry().removed_through("j"),
+        OperationIndex(0),
+        "its pass removes the rest"
+    );
+    outline(&history)
+}
+
+#[tokio::test]
+async fn a_restored_state_machine_meets_no_hole_after_its_snapshot() {
+    let (_, store) = store();
+    let mut cluster = MockArchiveSource {
+        keeps_history: Mutex::new(Some(true)),
+        level: Some(FeatureLevel::EXPIRY),
+        ..MockArchiveSource::new(0, 1, "state-machine")
+    };
+    for subjects in ["jjo", "jjo"] {
+        cluster.append_letters(subjects);
+        archive(&cluster, &store).await;
+    }
+    cluster.expire_jobs(6);
+    archive(&cluster, &store).await;
+    assert_eq!(history_of_state_machine(&store).await, "2ojjo$");
+
+    // These expire before they are archived, so a snapshot has to follow them.
+    cluster.append_letters("jjo");
+    cluster.expire_jobs(10);
+    archive(&cluster, &store).await;
+    assert_eq!(history_of_state_machine(&store).await, "2o2o$2o$");
+}
+
 /// The archive has the operations 1 and 2, a hole from 3 to 5 that splits a submission, and all later operations.
 async fn archived_late() -> (MockArchiveSource, ArchiveStore) {
     let (_, store) = store();
-    let mut cluster = MockArchiveSource::event_store("oj");
+    let mut cluster = MockArchiveSource::keeping_history("oj");
     archive(&cluster, &store).await;
     cluster.append_letters("jjJopjj");
     cluster.expire_jobs(5);
@@ -240,10 +279,7 @@ async fn a_restore_that_erases_leaves_no_hash_of_the_data_in_a_hole() {
             ..RestoreErasureSelection::default()
         };
         restore.erase(erasure).await.unwrap();
-        let mut history = history(&restore).await;
-        for operation in &mut history {
-            operation.is_erased = operation.data == "erased";
-        }
+        let history = history(&restore).await;
         assert_eq!(outline(&history), expected);
         let pairs = history.iter().zip(&cluster.log);
         assert_eq!(
@@ -278,7 +314,7 @@ async fn an_erasure_reaches_expired_operations_by_their_time_and_keeps_holes() {
 #[tokio::test]
 async fn a_lost_object_is_replaced_although_it_ends_inside_a_hole() {
     let (objects, store) = store();
-    let mut cluster = MockArchiveSource::event_store("");
+    let mut cluster = MockArchiveSource::keeping_history("");
     for subjects in ["oj", "joj", "jo"] {
         cluster.append_letters(subjects);
         archive(&cluster, &store).await;
@@ -300,7 +336,7 @@ async fn a_lost_object_is_replaced_although_it_ends_inside_a_hole() {
 #[tokio::test(start_paused = true)]
 async fn a_repair_keeps_all_other_objects_and_reports_its_holes_although_a_response_is_lost() {
     let (objects, store) = store();
-    let mut cluster = MockArchiveSource::event_store("");
+    let mut cluster = MockArchiveSource::keeping_history("");
     for subjects in ["oj", "joj", "jo", "jj", "o"] {
         cluster.append_letters(subjects);
         archive(&cluster, &store).await;
@@ -331,7 +367,7 @@ async fn a_repair_keeps_all_other_objects_and_reports_its_holes_although_a_respo
 #[tokio::test]
 async fn holes_may_hide_the_ends_of_more_submissions_than_fit_into_a_segment() {
     let (_, store) = store();
-    let mut cluster = MockArchiveSource::event_store("oo");
+    let mut cluster = MockArchiveSource::keeping_history("oo");
     archive(&cluster, &store).await;
     cluster.append_letters(&"JOj".repeat(1_100));
     cluster.expire_jobs(3_302);
@@ -350,7 +386,7 @@ fn a_hole_continues_after_the_segment_of_an_archiver_that_was_in_time() {
         }
         chain
     };
-    let mut cluster = MockArchiveSource::event_store("jj");
+    let mut cluster = MockArchiveSource::keeping_history("jj");
     let first = chain_of(&cluster).segment(FeatureLevel::EXPIRY).unwrap().unwrap();
     cluster.append_letters("jjj");
     cluster.expire_jobs(5);

@@ -11,11 +11,11 @@ use rand::{SeedableRng as _, rngs::StdRng};
 use super::{attributes::prepare, *};
 use crate::{object::SegmentEncoding, restore::RestoreErasureSelection};
 
-/// A cluster that retains all operations. Each has 4 KiB, so a block has eight.
+/// A cluster that keeps its history. Each has 4 KiB, so a block has eight.
 fn cluster(operations: u64, executor: &'static str) -> MockArchiveSource {
     MockArchiveSource {
         log: segment::tests::with_data(operations, |index| format!("{index:04}").repeat(1_024).into()),
-        retains_all: Mutex::new(Some(true)),
+        keeps_history: Mutex::new(Some(true)),
         level: Some(FeatureLevel::CHUNKS),
         ..MockArchiveSource::new(0, 1, executor)
     }
@@ -56,7 +56,8 @@ pub(super) fn read_node(
         if let WalReplayItem::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);
-            raftlog_replicate_log::LogOperation::extend_from(&mut operations, &entry);
+            let fed = raftlog_replicate_log::PackedOperations::new([&entry].into_iter(), OperationIndex(1));
+            operations.extend(fed.restored_through(state.executed_by_parent()).unpack());
         }
         Ok(())
     };
@@ -90,10 +91,7 @@ async fn compare(restore: &ArchiveRestore<'_>) -> usize {
         }
     );
 
-    let config = ReplicatorLogConfig {
-        retain_all: true,
-        ..ReplicatorLogConfig::new(1)
-    };
+    let config = ReplicatorLogConfig::new(1);
     let (_, mut log, durable) = raftlog_history::open(&config, &mut replicator, &mut random()).unwrap();
     let history = log
         .read_blocking(&mut replicator, durable.base.index + 1)

@@ -11,6 +11,7 @@ mod faults;
 mod gaps;
 mod histories;
 mod level_5;
+mod levels;
 mod outputs;
 mod repairs;
 mod rules;
@@ -75,11 +76,15 @@ struct MockArchiveSource {
     /// The last operation in a snapshot, if that is not the last of the log.
     snapshot: Option<ArchivedOperation>,
     /// `None` if no replicator says it.
-    retains_all: Mutex<Option<bool>>,
+    keeps_history: Mutex<Option<bool>>,
     table: Option<ExportedConsumerTable>,
     progress: Option<ExecutorProgressRecord>,
     /// The feature level that nodes report, and that the cluster has had from its first operation on.
     level: Option<FeatureLevel>,
+    /// The level was raised to the latest after this operation. A node that has committed no later one does not know that.
+    raised_after: Option<u64>,
+    /// The feature level in snapshots, if it is not the lowest that their operations need.
+    snapshot_level: Option<FeatureLevel>,
     /// The cutoffs that the holes in the log obey.
     cutoffs: ExpiryCutoffs,
 }
@@ -95,10 +100,12 @@ impl MockArchiveSource {
             has_unreachable_replicator: false,
             dropped: None,
             snapshot: None,
-            retains_all: Mutex::new(Some(false)),
+            keeps_history: Mutex::new(Some(false)),
             table: None,
             progress: None,
             level: None,
+            raised_after: None,
+            snapshot_level: None,
             cutoffs: ExpiryCutoffs::new(),
         }
     }
@@ -147,8 +154,8 @@ impl ArchiveSource for MockArchiveSource {
         })
     }
 
-    async fn retains_all(&self, _cluster: u64) -> Option<bool> {
-        *self.retains_all.lock().unwrap()
+    async fn keeps_history(&self, _cluster: u64) -> Option<bool> {
+        *self.keeps_history.lock().unwrap()
     }
 
     async fn dropped(&self, _cluster: u64, _next: u64) -> CompactedLogPrefix {
@@ -198,9 +205,12 @@ impl ArchiveSource for MockArchiveSource {
         Ok(self.table.clone().filter(|table| table.revision > known))
     }
 
-    async fn level(&self, _: u64) -> Option<crate::level::ReachedFeatureLevel> {
-        self.level
-            .map(|level| crate::level::ReachedFeatureLevel { index: 1, level })
+    async fn level(&self, _: u64, committed: u64) -> Option<crate::level::ReachedFeatureLevel> {
+        let (index, level) = match self.raised_after {
+            Some(index) if index < committed => (index, FeatureLevel::LATEST),
+            _ => (1, self.level?),
+        };
+        Some(crate::level::ReachedFeatureLevel { index, level })
     }
 
     async fn progress(&self, _cluster: u64) -> Option<ExecutorProgressRecord> {
@@ -243,6 +253,9 @@ impl ArchiveSource for MockArchiveSource {
         replicated_state.outputs = attributes.filter(|it| it.submitter.is_state_machine()).count() as u64;
         if replicated_state.outputs > 0 {
             replicated_state.feature_level = FeatureLevel::OUTPUTS;
+        }
+        if let Some(level) = self.snapshot_level {
+            replicated_state.feature_level = level;
         }
         replicated_state.encode(&mut data);
         let taken = ArchiveSourceSnapshotInfo {
@@ -296,6 +309,8 @@ struct InMemoryObjectStore {
     cold: Mutex<BTreeSet<String>>,
     /// Replacements fail.
     is_locked: AtomicBool,
+    /// It announces versions.
+    is_versioned: AtomicBool,
     /// Number of reads.
     reads: AtomicU64,
 }
@@ -316,6 +331,10 @@ impl InMemoryObjectStore {
 impl ObjectStoreBackend for InMemoryObjectStore {
     fn url(&self) -> &'static str {
         "memory:///backups"
+    }
+
+    fn is_versioned<'a>(&'a self, _: &'a str) -> ArchiveFuture<'a, bool> {
+        Box::pin(async { Ok(self.is_versioned.load(Ordering::Relaxed)) })
     }
 
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, CreateObjectOutcome> {

@@ -1,19 +1,20 @@
 //! The erasures of a running cluster.
 
 use raftlog_application::attributes::OperationAttributes;
+use raftlog_proto::v1::ErasurePredecessor;
 use raftlog_replicate_log::erasure::ErasureSelection;
 
 use super::attributes::{archive_as_released, cluster, prepare, read, replay};
 use super::*;
-use crate::erasures::{self, ArchiveErasureProgress, apply, progress};
+use crate::erasures::{self, ArchiveErasureProgress, apply, progress, progress_of_predecessor};
 use crate::restore::UndoneErasureCounts;
 
 const DAY: i64 = 86_400_000;
 
 /// It has 30 operations, with attributes from 8 on.
-fn event_store() -> MockArchiveSource {
+fn keeping_history() -> MockArchiveSource {
     MockArchiveSource {
-        retains_all: Mutex::new(Some(true)),
+        keeps_history: Mutex::new(Some(true)),
         level: Some(FeatureLevel::CHUNKS),
         ..cluster(30, 8, "none")
     }
@@ -90,7 +91,7 @@ async fn assert_reads_like(cluster: &MockArchiveSource, store: &ArchiveStore) {
 #[tokio::test]
 async fn reads_obey_a_rule_at_once_and_objects_when_it_is_due() {
     let (_, store) = store();
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     archive_on(0, &cluster, &store).await.unwrap();
     erase(&mut cluster, &erasure(&["orders/14"], &[3]));
     assert_eq!(
@@ -133,10 +134,10 @@ async fn reads_obey_a_rule_at_once_and_objects_when_it_is_due() {
 #[tokio::test]
 async fn an_ignored_erasure_brings_back_what_was_archived_before_it() {
     let (_, store) = store();
-    let mut earlier = event_store();
+    let mut earlier = keeping_history();
     earlier.log.truncate(20);
     archive_on(0, &earlier, &store).await.unwrap();
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     erase(&mut cluster, &erasure(&[], &[10, 11, 12, 27]));
     erase(&mut cluster, &erasure(&[], &[12]));
     archive_on(0, &cluster, &store).await.unwrap();
@@ -175,7 +176,7 @@ async fn an_ignored_erasure_brings_back_what_was_archived_before_it() {
 #[tokio::test]
 async fn two_archivers_with_different_rules_do_not_undo_each_other() {
     let (_, store) = store();
-    archive_on(0, &event_store(), &store).await.unwrap();
+    archive_on(0, &keeping_history(), &store).await.unwrap();
     let apply = async |index| apply::to_log(&store, CLUSTER, &[(31, erasure(&[], &[index]))].into()).await;
     assert_eq!(join(apply(10), apply(11)).await, (Ok(()), Ok(())));
     assert_eq!(stored_tombstones(&store).await, [10, 11]);
@@ -184,7 +185,7 @@ async fn two_archivers_with_different_rules_do_not_undo_each_other() {
 #[tokio::test]
 async fn an_erasure_is_not_done_while_an_object_cannot_be_replaced() {
     let (memory, store) = store();
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     archive_on(0, &cluster, &store).await.unwrap();
     erase(&mut cluster, &erasure(&[], &[3, 14]));
     archive_on(0, &cluster, &store).await.unwrap();
@@ -207,10 +208,91 @@ async fn an_erasure_is_not_done_while_an_object_cannot_be_replaced() {
 }
 
 #[tokio::test]
+async fn old_versions_and_the_erasures_of_a_predecessor_mean_not_done() {
+    use ArchiveErasureProgress::{Applied, Forgotten, InOldVersions, Predecessor};
+    let (memory, store) = store();
+    let mut cluster = keeping_history();
+    archive_on(0, &cluster, &store).await.unwrap();
+    let hash = cluster.last().position.running_hash;
+    let after_restore = async |restore_may_have_erased, running_hash| {
+        let predecessor = ErasurePredecessor {
+            cluster_id: CLUSTER,
+            index: 30,
+            running_hash,
+            restore_may_have_erased,
+        };
+        progress_of_predecessor(&store, CLUSTER + 1, predecessor, 0)
+            .await
+            .unwrap()
+    };
+    assert_eq!(after_restore(true, hash).await, Applied);
+    assert_eq!(after_restore(true, !hash).await, Predecessor(CLUSTER));
+
+    erase(&mut cluster, &erasure(&[], &[14]));
+    archive_on(0, &cluster, &store).await.unwrap();
+    assert_eq!(after_restore(true, hash).await, Predecessor(CLUSTER));
+    archive_on(7, &cluster, &store).await.unwrap();
+    assert_eq!(after_restore(true, hash).await, Applied);
+    assert_eq!(after_restore(false, hash).await, Forgotten(31));
+
+    memory.is_versioned.store(true, Ordering::Relaxed);
+    assert_eq!(after_restore(true, hash).await, InOldVersions);
+    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(InOldVersions));
+}
+
+#[tokio::test]
+async fn only_its_repeat_makes_up_for_a_forgotten_erasure() {
+    use ArchiveErasureProgress::{Applied, Forgotten, NotStored};
+    let of_prefix = |prefix: &str| ErasureSelection {
+        prefixes: [prefix.to_owned()].into(),
+        ..erasure(&[], &[])
+    };
+    let ending_at = |through| ErasureSelection {
+        through,
+        ..of_prefix("orders/")
+    };
+    let by_time = ErasureSelection {
+        before: Some(1),
+        ..of_prefix("orders/")
+    };
+    let order = || erasure(&["orders/14"], &[]);
+    let predecessor = ErasurePredecessor {
+        cluster_id: CLUSTER,
+        index: 20,
+        ..ErasurePredecessor::default()
+    };
+    for (forgotten, repeat, expected) in [
+        (order(), Some(of_prefix("visits/")), Forgotten(31)),
+        (order(), Some(ending_at(19)), Forgotten(31)),
+        (order(), Some(by_time), Forgotten(31)),
+        (
+            of_prefix("orders/"),
+            Some(erasure(&["orders/"], &[])),
+            Forgotten(31),
+        ),
+        (erasure(&[], &[14, 15]), Some(erasure(&[], &[14])), Forgotten(31)),
+        (order(), None, NotStored),
+        (order(), Some(order()), Applied),
+        (order(), Some(ending_at(20)), Applied),
+        (of_prefix("orders/1/"), Some(of_prefix("orders/")), Applied),
+        (erasure(&[], &[14, 25]), Some(erasure(&[], &[14])), Applied),
+    ] {
+        let (_, store) = store();
+        erasures::write(&store, CLUSTER, 31, &forgotten, 0).await.unwrap();
+        erasures::note_applied(&store, CLUSTER, 31).await.unwrap();
+        if let Some(repeat) = &repeat {
+            erasures::write(&store, CLUSTER + 1, 40, repeat, 0).await.unwrap();
+        }
+        let found = progress_of_predecessor(&store, CLUSTER + 1, predecessor, 40).await;
+        assert_eq!(found, Ok(expected), "{forgotten:?}, {repeat:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_copy_without_subjects_means_not_done() {
     let (_, store) = store();
     archive_as_released(&store, 0, 20).await;
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     erase(&mut cluster, &erasure(&["orders/14"], &[]));
     for day in [0, 7] {
         archive_on(day, &cluster, &store).await.unwrap();
@@ -226,7 +308,7 @@ async fn a_copy_without_subjects_means_not_done() {
 async fn a_store_that_replaces_nothing_is_reported_before_the_rule_is_due() {
     let (memory, store) = store();
     memory.is_locked.store(true, Ordering::Relaxed);
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     cluster.is_live = true;
     erase(&mut cluster, &erasure(&[], &[14]));
     archive_on(0, &cluster, &store).await.unwrap();
@@ -252,13 +334,13 @@ async fn the_snapshot_of_a_former_state_machine_is_not_restored_and_then_deleted
         0,
         &MockArchiveSource {
             executor: "state-machine",
-            ..event_store()
+            ..keeping_history()
         },
         &store,
     )
     .await
     .unwrap();
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     erase(&mut cluster, &erasure(&[], &[14]));
     archive_on(0, &cluster, &store).await.unwrap();
     assert!(
@@ -275,7 +357,7 @@ async fn the_snapshot_of_a_former_state_machine_is_not_restored_and_then_deleted
 #[tokio::test]
 async fn a_damaged_or_lost_rule_stops_a_restore() {
     let (memory, store) = store();
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     archive_on(0, &cluster, &store).await.unwrap();
     erase(&mut cluster, &erasure(&["orders/14"], &[]));
     archive_on(1, &cluster, &store).await.unwrap();
@@ -309,13 +391,13 @@ async fn the_only_snapshot_that_restores_the_operations_after_a_gap_is_left_to_a
             executor: "http",
             first: 11,
             dropped: Some(10),
-            ..event_store()
+            ..keeping_history()
         },
         &store,
     )
     .await
     .unwrap();
-    let mut cluster = event_store();
+    let mut cluster = keeping_history();
     erase(&mut cluster, &erasure(&[], &[14]));
     archive_on(0, &cluster, &store).await.unwrap();
     let rejection = archive_on(7, &cluster, &store).await.unwrap_err().to_string();

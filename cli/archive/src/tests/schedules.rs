@@ -16,7 +16,7 @@ const NOW: UnixMicros = UnixMicros(100);
 /// The schedule of `j` has fired and expired, that of `o` is overdue, and that of `o#x` is not due.
 async fn archived_schedules() -> ArchiveStore {
     let (_, store) = store();
-    let mut cluster = MockArchiveSource::event_store("p");
+    let mut cluster = MockArchiveSource::keeping_history("p");
     for (subject, data) in [
         ("$schedule/j#n", "{\"after_micros\":1}\nx"),
         ("$schedule/o#n", "{\"at_micros\":100}\nx"),

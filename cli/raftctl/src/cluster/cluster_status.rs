@@ -11,11 +11,9 @@ use raftlog_client::{
 };
 use raftlog_health::{NodeObservation, StatusFetchError, UnreachableReason};
 use raftlog_proto::v1::{Member, NodeStatus};
+use tokio::task::JoinSet;
 
 use crate::settings::common::EndpointOrigin;
-
-/// The feature level with subjects and `Append`. Nodes that support it also serve the logs of their replicators.
-pub(crate) const EVENT_STORE_LEVEL: u32 = 3;
 
 fn no_status(error: ProbeError) -> StatusFetchError {
     let kind = match error.cause {
@@ -81,10 +79,48 @@ pub(crate) async fn fetch(
         .map(|response| given_view(response, &others));
     let found = found.into_iter().zip(members);
     let views = given.chain(found.map(|(response, (_, member))| found_view(response, &member)));
+    let views = add_messages(client, views.collect(), timeout).await;
     match origin {
-        EndpointOrigin::Chosen => views.collect(),
-        EndpointOrigin::Default | EndpointOrigin::Forwarded => distinct(views.collect()),
+        EndpointOrigin::Chosen => views,
+        EndpointOrigin::Default | EndpointOrigin::Forwarded => distinct(views),
     }
+}
+
+/// Asks the nodes that report a failure again, with the client's token: the messages need the permission `read`. The first request has no
+/// token, because the address of a member may lead to another host.
+async fn add_messages(
+    client: &Client,
+    mut nodes: Vec<NodeObservation>,
+    timeout: Duration,
+) -> Vec<NodeObservation> {
+    let given = nodes.iter().filter(|node| !node.is_discovered);
+    let clusters: BTreeSet<_> = given
+        .filter_map(|node| Some(node.status.as_ref()?.cluster_id))
+        .collect();
+    let mut requests = JoinSet::new();
+    for node in &nodes {
+        let is_wanted = |status: &NodeStatus| has_messages(status) && clusters.contains(&status.cluster_id);
+        if node.status.as_ref().is_some_and(is_wanted)
+            && let Ok(endpoint) = Endpoint::parse(&node.endpoint)
+        {
+            let client = client.clone();
+            requests.spawn(async move { client.status_with_token(&endpoint, timeout).await });
+        }
+    }
+    // A load balancer may pass the second request to another member.
+    for whole in requests.join_all().await.into_iter().flatten() {
+        let statuses = nodes.iter_mut().filter_map(|node| node.status.as_mut());
+        for status in statuses.filter(|status| status.member_id == whole.member_id) {
+            status.clone_from(&whole);
+        }
+    }
+    nodes
+}
+
+fn has_messages(status: &NodeStatus) -> bool {
+    let executor = status.replicator.as_ref().and_then(|it| it.executor.as_ref());
+    status.snapshot_failure.is_some()
+        || executor.is_some_and(|it| it.failure.is_some() || !it.dropped_fields.is_empty())
 }
 
 /// Like [`fetch`], for commands that count nodes: a node appears once, even if the user gives several of its addresses.
@@ -94,6 +130,23 @@ pub(crate) async fn fetch_distinct(
     origin: EndpointOrigin,
 ) -> Vec<NodeObservation> {
     distinct(fetch(client, timeout, origin).await)
+}
+
+/// Why the servers and raftctl do not accept each other, if no node has given its status for that reason. Waiting does not help then.
+pub(crate) fn refusal(nodes: &[NodeObservation]) -> Option<String> {
+    if nodes.iter().any(|node| node.status.is_some()) {
+        return None;
+    }
+    let mut nodes = nodes.iter();
+    let refusing = nodes.find(|node| node.unreachable_reason() == Some(UnreachableReason::Untrusted))?;
+    Some(format!("{}: {}", refusing.endpoint, refusing.error()))
+}
+
+/// The error of a command that has found no member among these nodes.
+pub(crate) fn no_member(nodes: &[NodeObservation]) -> String {
+    refusal(nodes).unwrap_or_else(|| {
+        "no member of a cluster answered: check --endpoints, and see `raftctl status`".to_owned()
+    })
 }
 
 pub(crate) fn distinct(mut nodes: Vec<NodeObservation>) -> Vec<NodeObservation> {
@@ -111,8 +164,8 @@ pub(crate) async fn fetch_given(client: &Client, timeout: Duration) -> Vec<NodeO
     responses.into_iter().map(observation).collect()
 }
 
-/// Whether all endpoints are ready at their highest feature level. Asks for that level if the cluster did not start with it, as with the
-/// data of an earlier version.
+/// Whether all endpoints are ready at their highest feature level. Asks for that level if the cluster did not start with it, as with data
+/// that were restored, or written by an earlier version.
 pub(crate) async fn offer_all_features(client: &Client, timeout: Duration) -> bool {
     let nodes = fetch_given(client, timeout).await;
     let all =

@@ -1,6 +1,6 @@
 //! Checks whether anything listens at an address, and reports commands that wait for a cluster.
 
-use std::{future::Future, time::Duration};
+use std::{future::Future, io, time::Duration};
 
 use raftlog_client::Endpoint;
 use raftlog_net::dns::{DnsCache, name_in};
@@ -21,20 +21,33 @@ const LIMIT_MIN: Duration = Duration::from_secs(3);
 /// Waits until a server accepts connections at `endpoint`, or until the time limit.
 pub(crate) async fn wait_for(endpoint: &Endpoint, limit: Duration) {
     let accepted = async {
-        while !accepts(endpoint).await {
+        while try_connect(endpoint).await != ConnectOutcome::Accepted {
             sleep(RETRY_INTERVAL).await;
         }
     };
     let _ = timeout(limit, accepted).await;
 }
 
-async fn accepts(endpoint: &Endpoint) -> bool {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConnectOutcome {
+    Accepted,
+    /// The host is there, and nothing listens at its port.
+    Refused,
+    Failed,
+}
+
+async fn try_connect(endpoint: &Endpoint) -> ConnectOutcome {
+    let mut outcome = ConnectOutcome::Failed;
     for address in lookup_host(endpoint.as_str()).await.into_iter().flatten() {
-        if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            return true;
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => return ConnectOutcome::Accepted,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                outcome = ConnectOutcome::Refused;
+            }
+            _ => {}
         }
     }
-    false
+    outcome
 }
 
 /// Waits until one of the endpoints has an address, or DNS has responded for all. Clients remember the responses, so slow DNS does not use
@@ -50,18 +63,22 @@ pub(crate) async fn wait_for_names(endpoints: &[Endpoint], limit: Duration) {
     while let Some(Ok(false)) = lookups.join_next().await {}
 }
 
-async fn any_accepts(endpoints: &[Endpoint]) -> bool {
+/// The endpoints that refuse connections; `None` if any accepts one.
+async fn refusing_unless_any_accepts(endpoints: &[Endpoint]) -> Option<Vec<Endpoint>> {
     let mut attempts = JoinSet::new();
     for endpoint in endpoints {
         let endpoint = endpoint.clone();
-        attempts.spawn(async move { accepts(&endpoint).await });
+        attempts.spawn(async move { (try_connect(&endpoint).await, endpoint) });
     }
+    let mut refusing = Vec::new();
     while let Some(attempt) = attempts.join_next().await {
-        if attempt.unwrap_or(false) {
-            return true;
+        match attempt {
+            Ok((ConnectOutcome::Accepted, _)) => return None,
+            Ok((ConnectOutcome::Refused, endpoint)) => refusing.push(endpoint),
+            _ => {}
         }
     }
-    false
+    Some(refusing)
 }
 
 /// The endpoints that a command tries to reach, and for how long.
@@ -82,7 +99,8 @@ impl EndpointConnectWait {
         })
     }
 
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn describe(&self, refusing: &[Endpoint]) -> String {
+        let refusing: Vec<&str> = refusing.iter().map(Endpoint::as_str).collect();
         let endpoints: Vec<&str> = self.endpoints.iter().map(Endpoint::as_str).collect();
         let limit = self
             .limit
@@ -90,7 +108,7 @@ impl EndpointConnectWait {
         format!(
             "nothing listens at {} yet: trying{limit}{}",
             endpoints.join(", "),
-            crate::terminal::advice::demo(&endpoints)
+            crate::terminal::advice::when_nothing_listens(&endpoints, &refusing)
         )
     }
 }
@@ -100,16 +118,16 @@ pub(crate) async fn report<T>(wait: Option<EndpointConnectWait>, command: impl F
     let Some(wait) = wait else {
         return command.await;
     };
-    let is_waiting = async {
+    let refusing = async {
         sleep(REPORT_AFTER).await;
-        !any_accepts(&wait.endpoints).await
+        refusing_unless_any_accepts(&wait.endpoints).await
     };
     tokio::pin!(command);
     tokio::select! {
         biased;
         result = &mut command => return result,
-        is_waiting = is_waiting => if is_waiting {
-            eprintln!("raftctl: {}", wait.describe());
+        refusing = refusing => if let Some(refusing) = refusing {
+            eprintln!("raftctl: {}", wait.describe(&refusing));
         }
     }
     command.await

@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
-    cluster::cluster_status::{self, EVENT_STORE_LEVEL},
+    cluster::cluster_status,
     operation::attributes,
     settings::{common::CommandContext, flags::duration},
     terminal::{
@@ -145,18 +145,7 @@ impl TargetReplicators {
         if !health.has_members() {
             return Err(CliError::Exit {
                 code: REJECTED,
-                message: "no member of a cluster answered: check --endpoints, and see `raftctl status`"
-                    .to_owned(),
-            });
-        }
-        if health
-            .members
-            .iter()
-            .all(|view| view.feature_level_max < EVENT_STORE_LEVEL)
-        {
-            return Err(CliError::Exit {
-                code: REJECTED,
-                message: "the nodes are of a version without this command: upgrade them and their replicators first".to_owned(),
+                message: cluster_status::no_member(&views),
             });
         }
         let mut targets = Self::executing(client, &health);
@@ -457,7 +446,7 @@ mod tests {
             ParkedOperationView::of(operation, 1)
         };
         for (own, other, expected) in [
-            (("", 0), ("of 0.2.0", 0), "of 0.2.0"),
+            (("", 0), ("of no term", 0), "of no term"),
             (("own", 2), ("later", 3), "later"),
             (("own", 4), ("earlier", 3), "own"),
             (("own", 0), ("", 0), "own"),

@@ -8,7 +8,7 @@ use raftlog_proto::v1::{GetLogStatusResponse, NodeStatus};
 use tokio::task::JoinSet;
 
 use crate::{
-    cluster::cluster_status::{self, EVENT_STORE_LEVEL},
+    cluster::cluster_status,
     settings::common::{CommandContext, EndpointList, EndpointOrigin},
     terminal::{failure::CliError, text},
 };
@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// Interval between requests while no node responds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Port of the first replicator on this host, for nodes that do not report theirs, as those of earlier versions.
+/// Port of the first replicator on this host, for the case that no node names one that responds.
 const FIRST_PORT: u16 = 6001;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) async fn find_any(common: &CommandContext, limit: Duration) -> Result
 
 /// The addresses of the nodes that respond, and serve the logs of their replicators.
 pub(crate) fn serving_nodes(nodes: &[NodeObservation]) -> Vec<Endpoint> {
-    let serves = |view: &NodeStatus| view.cluster_id != 0 && view.feature_level_max >= EVENT_STORE_LEVEL;
+    let serves = |view: &NodeStatus| view.cluster_id != 0;
     let serving = nodes
         .iter()
         .filter(|node| node.relayed_by.is_none() && node.status.as_ref().is_some_and(serves));
@@ -111,8 +111,7 @@ async fn search(
                 serving.extend(given.filter_map(restarting_member));
                 return Ok(serving.into());
             }
-            // Nodes of earlier versions do not report their replicators. Or the host names are unknown here, as those of containers and pods, and their ports are
-            // forwarded.
+            // The host names may be unknown here, as those of containers and pods, while their ports are forwarded.
             let local = reachable(common, &default_replicators()?, Some(view.cluster_id)).await?;
             if !local.is_empty() {
                 return Ok(local.into());
@@ -128,6 +127,9 @@ async fn search(
         // As long as no node responds, the replicators on this host may still serve the log.
         if common.origin == EndpointOrigin::Default {
             return Ok(default_replicators()?.into());
+        }
+        if let Some(refusal) = cluster_status::refusal(&nodes) {
+            return Err(CliError::failed(refusal));
         }
         if Instant::now() + RETRY_INTERVAL > deadline {
             let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();

@@ -1,7 +1,6 @@
 //! Reads the pending schedules of one subject, for `explain` and the web UI.
 
 use raftlog_client::{Error, ListedSchedule, OperationLog, ScheduleListQuery};
-use raftlog_proto::reason;
 
 use super::retained::read_retained;
 
@@ -23,15 +22,9 @@ pub(crate) async fn of_subject(log: &OperationLog, subject: &str) -> Result<Subj
                 .limit(SCHEDULES_MAX),
         )
     };
-    match read_retained(1, list).await {
-        Ok((page, _)) => Ok(SubjectScheduleExcerpt {
-            schedules: page.schedules,
-            is_partial: page.next.is_some(),
-        }),
-        // A cluster has no schedules while one of its members is too old for them.
-        Err(Error::Refused { reason, .. }) if reason == reason::FEATURE_UNAVAILABLE => {
-            Ok(SubjectScheduleExcerpt::default())
-        }
-        Err(error) => Err(error),
-    }
+    let (page, _) = read_retained(1, list).await?;
+    Ok(SubjectScheduleExcerpt {
+        schedules: page.schedules,
+        is_partial: page.next.is_some(),
+    })
 }

@@ -1,12 +1,12 @@
 //! The status of all members, also of those that cannot be reached from here, as behind a load balancer or a port-forward.
 //!
 //! A member is not down because raftctl cannot reach it, and a leader is not alive because a follower names it. So a node that responds is
-//! asked for the status of the others. Nodes up to version 0.2.0 do not pass it on; through them, a call confirms the leader.
+//! asked for the status of the others. If it is too busy, or a proxy drops the metadata of that request, a call confirms the leader.
 
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use raftlog_client::{
@@ -25,7 +25,14 @@ use crate::{
     terminal::failure::CliError,
 };
 
-/// With the default election timeout, a follower has noticed after this time that its leader is gone.
+/// A message that a follower gets later than this after its first status was not on its way at that time.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(1);
+/// The time between two looks at a follower's contact with its leader.
+const CONTACT_INTERVAL: Duration = Duration::from_millis(600);
+/// A leader that no follower has heard from within this time is not confirmed.
+const CONTACT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A follower of version 0.5.0 does not report its contact. With the default election timeout, it has noticed after this time that its
+/// leader is gone.
 const NOTICED_WITHIN: Duration = Duration::from_millis(3_100);
 
 /// Collects the status of a cluster, once or repeatedly.
@@ -65,13 +72,7 @@ impl ClusterStatusCollector {
                 Confirmation::Confirmed => gathered.hide_leader(leader, LivenessEvidence::Leads),
                 Confirmation::Failed(why) => gathered.mark_down(leader, format!("through {follower}, {why}")),
                 _ if self.origin != EndpointOrigin::Forwarded && gathered.may_lead(leader) => {
-                    tokio::time::sleep(NOTICED_WITHIN).await;
-                    gathered = self.collect().await;
-                    if let Some((leader, _)) = gathered.unconfirmed_leader()
-                        && gathered.may_lead(leader)
-                    {
-                        gathered.hide_leader(leader, LivenessEvidence::HeardByFollower);
-                    }
+                    gathered = self.collect_after_contact().await;
                 }
                 _ => {}
             }
@@ -109,7 +110,7 @@ impl ClusterStatusCollector {
         }
         for (node, response) in requests.join_all().await {
             match response {
-                // An old node responds with its own status. Behind a load balancer, it may be any of the unreachable members.
+                // Without the metadata, a node responds with its own status. Behind a load balancer, it may be any unreachable member.
                 Ok(status) => {
                     let member = silent.iter().find(|member| member.member_id == status.member_id);
                     let mut nodes = gathered.nodes.iter_mut();
@@ -128,6 +129,28 @@ impl ClusterStatusCollector {
             }
         }
         gathered
+    }
+
+    /// Collects until a follower has heard from its leader again, or there is other evidence. That a follower still names a leader
+    /// proves nothing, because its election timeout may be of any length.
+    async fn collect_after_contact(&self) -> CollectedNodeStatuses {
+        let start = Instant::now();
+        loop {
+            tokio::time::sleep(CONTACT_INTERVAL).await;
+            let waited = start.elapsed();
+            let mut gathered = self.collect().await;
+            let leader = gathered.unconfirmed_leader().map(|(leader, _)| leader);
+            let Some(leader) = leader.filter(|leader| gathered.may_lead(*leader)) else {
+                return gathered;
+            };
+            if gathered.has_heard_again(leader, waited) {
+                gathered.hide_leader(leader, LivenessEvidence::HeardByFollower);
+                return gathered;
+            }
+            if waited >= CONTACT_WAIT_MAX {
+                return gathered;
+            }
+        }
     }
 
     /// Makes a call at a follower that only a leader can complete.
@@ -188,6 +211,22 @@ impl CollectedNodeStatuses {
         let found = || self.nodes.iter().filter(|node| node.is_discovered);
         found().all(|node| node.status.is_none() || node.relayed_by.is_some())
             && found().any(|node| node.unreachable_node == Some(leader) && !self.is_reported(node))
+    }
+
+    /// Whether a follower has heard from that leader since an earlier status, which it gave at least `waited` before these.
+    fn has_heard_again(&self, leader: u32, waited: Duration) -> bool {
+        let health = ClusterHealth::new(&self.nodes);
+        let followers = health
+            .members
+            .iter()
+            .filter(|view| member::leader(view) == Some(leader));
+        let silence = followers
+            .filter_map(|view| view.leader_contact_milliseconds)
+            .min();
+        match silence {
+            Some(silence) => Duration::from_millis(silence).saturating_add(IN_FLIGHT_MAX) < waited,
+            None => waited >= NOTICED_WITHIN,
+        }
     }
 
     /// Whether a member says that it cannot reach this one.

@@ -61,13 +61,20 @@ pub(crate) fn main(
     // These use no cluster, and work even if the saved clusters cannot be read.
     let result = match command {
         RaftctlCommand::Context(command) => context::run(&common, command),
-        RaftctlCommand::Cert(command) => cert::run(common.output, &command),
+        RaftctlCommand::Cert(command) => {
+            let context = common.context.as_deref().filter(|_| chosen.context);
+            cert::run(common.output, context, &command)
+        }
         RaftctlCommand::Completions { shell } => completions::print(shell, RaftctlArgs::command()),
         RaftctlCommand::Version => version::print(common.output),
         RaftctlCommand::Demo(_) | RaftctlCommand::Dev(_) | RaftctlCommand::StateMachine(_) => {
             CommandContext::on_localhost(common.output).and_then(|common| run_with_threads(&common, command))
         }
         command => saved_clusters::resolve(common, chosen).and_then(|mut common| {
+            if forwarded.is_some() || binary::is_part_of_demo() {
+                // Their addresses and certificates are not the user's choice, and the volume of a pod may be for another cluster.
+                common.credentials = common.credentials.without_volume();
+            }
             if let Some(PortForwardOptions { lacks_read }) = forwarded {
                 common.origin = EndpointOrigin::Forwarded;
                 common.lacks_read = lacks_read;
@@ -224,7 +231,7 @@ mod tests {
             ("raftctl health", None),
             ("raftctl status", None),
         ] {
-            let description = wait_of(line).map(|wait| wait.describe());
+            let description = wait_of(line).map(|wait| wait.describe(&[]));
             assert_eq!(description.is_some(), expected.is_some(), "{line}");
             let description = description.unwrap_or_default();
             assert!(

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Words that users mistake for commands, and the command to suggest. Names of subcommands are found without being listed.
-const SYNONYMS: [(&str, &[&str]); 11] = [
+const SYNONYMS: [(&str, &[&str]); 12] = [
     (
         "submit",
         &["append", "propose", "publish", "put", "send", "set", "write"],
@@ -28,7 +28,8 @@ const SYNONYMS: [(&str, &[&str]); 11] = [
     ("member list", &["cluster", "list", "ls", "members", "show"]),
     ("member add", &["join"]),
     ("leader transfer", &["handover", "move", "step-down"]),
-    ("snapshot save", &["backup", "create", "dump", "export", "take"]),
+    ("archive", &["backup"]),
+    ("snapshot save", &["create", "dump", "export", "take"]),
     (
         "consumer add",
         &["create", "declare", "edit", "subscribe", "update"],
@@ -85,10 +86,12 @@ const SAFE_SUGGESTIONS: [&str; 42] = [
 ];
 
 /// Flags that are never suggested for a similar one: they turn a check off, widen a command, or delete.
-const DANGEROUS_FLAGS: [&str; 7] = [
+const DANGEROUS_FLAGS: [&str; 9] = [
     "--all",
     "--all-subjects",
     "--force",
+    "--force-expire",
+    "--gone",
     "--keep",
     "--lost",
     "--update",

@@ -8,7 +8,7 @@ use crate::{
     settings::{
         common::EndpointList,
         flags::{CommonFlags, file_name},
-        saved_clusters::{ClusterContextsFile, FILE_VARIABLE, SavedClusters, unknown},
+        saved_clusters::{ClusterContextsFile, SavedClusters, unknown},
     },
     terminal::{
         failure::CliError,
@@ -50,11 +50,7 @@ struct SavedClusterView<'a> {
 }
 
 pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), CliError> {
-    let context_file = ClusterContextsFile::find().ok_or_else(|| {
-        CliError::failed(format!(
-            "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
-        ))
-    })?;
+    let context_file = ClusterContextsFile::find_for_writing()?;
     let mut saved = context_file.read()?;
     let message = match command {
         ContextCommand::List => return list(flags, &saved),
@@ -64,27 +60,11 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Cl
                     "give the addresses of the cluster: raftctl context save NAME --endpoints HOST:PORT,...",
                 ));
             };
-            let text = |endpoint: &Endpoint| {
-                let scheme = if endpoint.is_tls() { "https://" } else { "" };
-                format!("{scheme}{endpoint}")
-            };
-            let texts = |list: &EndpointList| list.iter().map(text).collect();
+            let texts = |list: &EndpointList| list.iter().map(Endpoint::with_scheme).collect();
             flags.credentials.clone().credentials()?;
-            let tls = flags.credentials.clone().absolute().map_err(|error| {
-                CliError::failed(format!(
-                    "cannot find the working directory: {error}; give absolute paths"
-                ))
-            })?;
-            let context = saved.contexts.entry(name.clone()).or_default();
-            context.endpoints = texts(endpoints);
-            context.replicators = flags.replicators.as_ref().map(texts).unwrap_or_default();
-            context.tls = tls;
-            let current = saved.current.get_or_insert_with(|| name.clone());
-            if *current == name {
-                format!("saved {name}, which is in use")
-            } else {
-                format!("saved {name}; {current} stays in use, see `raftctl context use {name}`")
-            }
+            let tls = flags.credentials.clone().absolute()?;
+            let replicators = flags.replicators.as_ref().map_or_default(texts);
+            saved.save(&name, texts(endpoints), replicators, tls)
         }
         ContextCommand::Use { name } if name == "-" => {
             saved.current = None;

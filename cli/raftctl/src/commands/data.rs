@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raftlog_storage::{FileSystemDiskBackend, identity::DataDirectoryIdentity};
+use raftlog_storage::{FileSystemDiskBackend, create_private_directory, identity::DataDirectoryIdentity};
 use tempfile::TempDir;
 
-use crate::terminal::failure::CliError;
+use crate::{process::user_process, terminal::failure::CliError};
 
 pub(super) enum LocalDataDirectory {
     Persistent(PathBuf),
@@ -19,14 +19,14 @@ impl LocalDataDirectory {
     /// Without a `directory`, creates a temporary one whose name begins with `prefix`.
     pub(super) fn prepare(directory: Option<&Path>, prefix: &str) -> Result<Self, CliError> {
         let Some(directory) = directory else {
-            let created = tempfile::Builder::new().prefix(prefix).tempdir();
+            let created = user_process::private_temporary(prefix).tempdir();
             return created.map(Self::Temporary).map_err(|error| {
                 CliError::failed(format!(
                     "cannot create a temporary directory: {error}; choose a directory with --data-dir"
                 ))
             });
         };
-        match std::fs::create_dir_all(directory) {
+        match create_private_directory(directory) {
             Ok(()) => Ok(Self::Persistent(directory.to_owned())),
             Err(error) => Err(CliError::failed(format!(
                 "cannot create the directory {}: {error}; choose another --data-dir",

@@ -29,7 +29,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{data::LocalDataDirectory, event_store::LocalEventStoreFlags, http_access::LocalHttpAccessFlags};
+use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags, local_features::LocalFeatureFlags};
 use crate::{
     cluster::cluster_status,
     process::user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
@@ -63,7 +63,7 @@ pub(crate) struct DevArgs {
     #[command(flatten)]
     http_access: LocalHttpAccessFlags,
     #[command(flatten)]
-    features: LocalEventStoreFlags,
+    features: LocalFeatureFlags,
     /// Stop when standard input is closed, so that the member ends with the test that started it. It then has no web UI
     #[arg(long)]
     stop_on_stdin_close: bool,
@@ -190,7 +190,7 @@ impl DevClusterMember<'_> {
 
     /// Prints the address once an append would succeed.
     async fn announce(&self) -> Result<(), CliError> {
-        let node = Endpoint::parse_list(&self.address.to_string()).map_err(CliError::failed)?;
+        let node = Endpoint::parse_list(&format!("http://{}", self.address)).map_err(CliError::failed)?;
         let client = Client::new(node, Options::default())?;
         while !cluster_status::offer_all_features(&client, RESPONSE_TIMEOUT).await {
             sleep(CHECK_INTERVAL).await;
@@ -218,6 +218,8 @@ impl DevClusterMember<'_> {
 
     fn node_flags(&self) -> Vec<OsString> {
         let mut flags = self.flags_of(NODE_DIRECTORY);
+        // `--listen` of this command is the explicit word for an address beyond loopback.
+        flags.push("--insecure".into());
         flags.push(format!("--listen={}", self.address).into());
         flags.push(format!("--peer={}={}", self.node, self.address).into());
         flags.push(format!("--replicator=unix://{}", self.socket.display()).into());
@@ -233,6 +235,7 @@ impl DevClusterMember<'_> {
             flags.push("--executor=state-machine".into());
             flags.push(format!("--state-machine={}", launch.url()).into());
         } else {
+            // Stdout has the address, and nothing else.
             flags.push("--executor=none".into());
         }
         flags
@@ -244,7 +247,7 @@ impl DevClusterMember<'_> {
         directory.push(self.data.join(part));
         let http = format!("--http-listen={}", any_port());
         let id = format!("--id={}", self.node);
-        vec![id.into(), "--retain-all".into(), http.into(), directory]
+        vec![id.into(), http.into(), directory]
     }
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 use clap::Subcommand;
 use raftlog_client::{Options, Selection};
 use raftlog_health::{ClusterHealth, words};
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::v1::{PrefixExpiry, PrefixExpiryState};
 use serde::Serialize;
 
 use crate::{
-    cluster::{replicators, status_collector::ClusterStatusCollector},
+    cluster::{cluster_status, replicators, status_collector::ClusterStatusCollector},
     settings::{common::CommandContext, flags::duration},
     terminal::{
         failure::CliError,
@@ -70,7 +71,8 @@ pub(crate) async fn run(common: &CommandContext, command: &ExpiryCommand) -> Res
     let nodes = ClusterStatusCollector::new(common, timeout)?.nodes().await;
     let health = ClusterHealth::new(&nodes);
     let leader = health.leader_status().ok_or_else(|| {
-        CliError::rejected("no leader answered, and only its rules apply: see `raftctl explain`".to_owned())
+        let no_leader = "no leader answered, and only its rules apply: see `raftctl explain`";
+        CliError::rejected(cluster_status::refusal(&nodes).unwrap_or_else(|| no_leader.to_owned()))
     })?;
     let status = leader.expiry.clone().unwrap_or_default();
     let mut report = ExpiryStatusReport {
@@ -192,12 +194,23 @@ impl ExpiryRuleView {
                 .subject
                 .as_ref()
                 .map(|it| format!(" of subject {}", text::quote(it.as_bytes())));
+            let name = text::printable(hold.consumer.as_bytes());
+            let (holder, next) = if !name.is_empty() {
+                (
+                    format!("Consumer {name}"),
+                    format!("see `raftctl consumer show {name}`"),
+                )
+            } else if self.prefix.starts_with(SCHEDULE_PREFIX) {
+                let next = "the data of later schedules stay readable meanwhile, so cancel it, and set it under a prefix of its own";
+                ("A pending schedule".to_owned(), next.to_owned())
+            } else {
+                ("The executor".to_owned(), "see `raftctl parked list`".to_owned())
+            };
             notes.push(format!(
-                "Consumer {name} has held {prefix} back for {}, at operation {}{}.\n  Next: see `raftctl consumer show {name}`.",
+                "{holder} has held {prefix} back for {}, at operation {}{}.\n  Next: {next}.",
                 words::time(hold.held_milliseconds),
                 hold.index,
                 subject.unwrap_or_default(),
-                name = text::printable(hold.consumer.as_bytes())
             ));
         }
         if self.unfinished_operations > 0 {

@@ -1,19 +1,19 @@
 //! `feature-level`: shows the feature level and what holds it back, and raises it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use clap::{Args, Subcommand};
 use raftlog_client::Options;
-use raftlog_health::{ClusterHealth, history::CHUNKS_LEVEL, member};
+use raftlog_health::{ClusterHealth, NodeObservation, history::CHUNKS_LEVEL, member};
 use serde::Serialize;
 
 use crate::{
-    cluster::{cluster_status::EVENT_STORE_LEVEL, status_collector::ClusterStatusCollector},
+    cluster::{cluster_status, status_collector::ClusterStatusCollector},
     diagnosis::status_json::{self, OrderedJsonObject, known},
     settings::{common::CommandContext, flags::duration},
     terminal::{
         failure::CliError,
-        output::{BufferedStdout, table},
+        output::{BufferedStdout, OutputFormat, table},
         text,
     },
 };
@@ -21,12 +21,12 @@ use crate::{
 /// Time limit for the status of each node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The effects of [`CHUNKS_LEVEL`] on a cluster that keeps all operations.
+/// The effects of [`CHUNKS_LEVEL`] on a cluster that keeps all operations. Only version 0.5.0 leads one below that level.
 const HISTORY_MOVES: [&str; 3] = [
     "at level 5, the history moves to the replicators' data directories as compressed chunks, and the nodes drop their copies; \
      `raftctl status` shows the progress",
     "a replicator's directory is then its member's only copy: keep it on a persistent disk, never empty it, and back up both directories",
-    "there is no rollback afterwards: version 0.3.0 cannot read these directories",
+    "there is no rollback afterwards: a version without level 5 cannot read these directories",
 ];
 
 #[derive(Clone, Debug, Args)]
@@ -37,12 +37,12 @@ pub(crate) struct FeatureLevelArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum FeatureLevelCommand {
-    /// Raise the level now, without waiting for --feature-level-delay
+    /// Raise the level to the highest that all members support
     ///
-    /// A cluster with --retain-all goes beyond level 4 only by this command, because it may hold the only copy of its
-    /// history. Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
+    /// Afterwards the upgrade cannot be undone, and an archiver that lacks the level is rejected. The command names such an archiver if it
+    /// has called lately, and raises the level nevertheless. Exits with 3 if a member does not support a higher level, or does not answer.
     Raise {
-        /// Change nothing, and print the levels and what a raise changes for the history
+        /// Change nothing, and print the levels and what a raise changes for the history and for archivers
         #[arg(long)]
         dry_run: bool,
         /// Time limit
@@ -51,7 +51,7 @@ enum FeatureLevelCommand {
     },
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct FeatureLevelsView {
     feature_level: u32,
     /// Why the level is below what a member supports, in one line.
@@ -61,6 +61,28 @@ struct FeatureLevelsView {
     members: Vec<MemberFeatureLevels>,
     /// Effects on the history if the feature level were raised now; one line each.
     changes: &'static [&'static str],
+    /// The archivers that lack the highest level of the members.
+    outdated_archivers: Vec<String>,
+}
+
+impl FeatureLevelsView {
+    /// The highest level that a member supports.
+    fn level_max(&self) -> u32 {
+        let levels = self.members.iter().map(|member| member.feature_level_max);
+        levels.max().unwrap_or(self.feature_level)
+    }
+
+    /// One line for each outdated archiver.
+    fn archiver_warnings(&self) -> Vec<String> {
+        let level = self.level_max();
+        let warning = |name| {
+            format!(
+                "An archiver ({name}) lacks feature level {level}, and is rejected at that level: run `raftctl archive --to URL` of \
+                 the nodes' version with the same URL, which continues the archive"
+            )
+        };
+        self.outdated_archivers.iter().map(warning).collect()
+    }
 }
 
 #[derive(Serialize)]
@@ -78,19 +100,19 @@ struct FeatureLevelRaiseReport {
     feature_level: u32,
     /// Effects of the raised feature level on the history; one line each.
     changes: &'static [&'static str],
+    /// The archivers that lacked the highest level of the members when they last called.
+    outdated_archivers: Vec<String>,
 }
 
 pub(crate) async fn run(common: &CommandContext, arguments: &FeatureLevelArgs) -> Result<(), CliError> {
     match arguments.command {
         None | Some(FeatureLevelCommand::Raise { dry_run: true, .. }) => {
             crate::cluster::listening::wait_for_names(&common.endpoints, Options::default().timeout).await;
-            let levels = fetch(&ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?)
-                .await
-                .ok_or_else(|| {
-                    CliError::failed(
-                        "no member of a cluster answered: check --endpoints, and see `raftctl status`",
-                    )
-                })?;
+            let nodes = ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?
+                .nodes()
+                .await;
+            let levels =
+                levels_of(&nodes).ok_or_else(|| CliError::failed(cluster_status::no_member(&nodes)))?;
             if arguments.command.is_some() {
                 announce(levels.changes);
             }
@@ -105,9 +127,8 @@ pub(crate) async fn run(common: &CommandContext, arguments: &FeatureLevelArgs) -
     }
 }
 
-async fn fetch(survey: &ClusterStatusCollector) -> Option<FeatureLevelsView> {
-    let nodes = survey.nodes().await;
-    let health = ClusterHealth::new(&nodes);
+fn levels_of(nodes: &[NodeObservation]) -> Option<FeatureLevelsView> {
+    let health = ClusterHealth::new(nodes);
     let leader = health.leader_status();
     // Later sources are more reliable, and override earlier ones.
     let silent = nodes
@@ -127,8 +148,8 @@ async fn fetch(survey: &ClusterStatusCollector) -> Option<FeatureLevelsView> {
         (
             it.node,
             (
-                it.feature_level_min.max(1),
-                it.feature_level_max.max(1),
+                it.feature_level_min,
+                it.feature_level_max,
                 member::replicator_feature_level(it),
             ),
         )
@@ -157,13 +178,18 @@ async fn fetch(survey: &ClusterStatusCollector) -> Option<FeatureLevelsView> {
             .and_then(|leader| leader.feature_level_wait.as_ref().map(status_json::level_wait)),
         members,
         changes: if moves_history { &HISTORY_MOVES } else { &[] },
+        outdated_archivers: health
+            .outdated_archivers()
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
     })
 }
 
 /// Prints to stderr, because scripts read stdout.
-fn announce(changes: &[&str]) {
-    for change in changes {
-        eprintln!("raftctl: {change}");
+fn announce(lines: &[impl Display]) {
+    for line in lines {
+        eprintln!("raftctl: {line}");
     }
 }
 
@@ -180,53 +206,49 @@ fn render(levels: &FeatureLevelsView) -> String {
     });
     let table = table(&["NODE", "SUPPORTS", "REPLICATOR"], rows.collect());
     let level = levels.feature_level;
-    match &levels.held_back {
-        Some(reason) => format!("Feature level {level}, held back: {reason}\n{table}"),
-        None => format!("Feature level {level}\n{table}"),
-    }
+    let heading = match &levels.held_back {
+        Some(reason) => format!("Feature level {level}, held back: {reason}"),
+        None => format!("Feature level {level}"),
+    };
+    [vec![heading, table], levels.archiver_warnings()]
+        .concat()
+        .join("\n")
 }
 
 async fn raise(common: &CommandContext, timeout: Duration) -> Result<(), CliError> {
     let client = common.client_with_timeout(timeout)?;
-    let levels = fetch(&ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?).await;
-    let changes = levels.as_ref().map(|levels| levels.changes).unwrap_or_default();
-    let members = levels.map(|levels| levels.members).unwrap_or_default();
-    // Such a node does not know the call.
-    if let Some(old) = members
-        .iter()
-        .find(|member| (1..EVENT_STORE_LEVEL).contains(&member.feature_level_max))
-    {
-        return Err(CliError::rejected(format!(
-            "cannot raise the feature level: node {} supports only level {}; upgrade it and its replicator first",
-            old.node, old.feature_level_max
-        )));
-    }
+    let nodes = ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?
+        .nodes()
+        .await;
+    let levels = levels_of(&nodes).unwrap_or_default();
     let response = client.raise_feature_level().await?;
-    // An old leader takes its own highest level for the goal, and so reports success.
-    let has_newer_member = members
-        .iter()
-        .any(|member| member.feature_level_max > response.level);
-    if response.level == response.previous_level && has_newer_member {
+    // A leader takes its own highest level for the goal, and so reports success although a follower is newer.
+    if response.level == response.previous_level && levels.level_max() > response.level {
         return Err(CliError::rejected(format!(
             "cannot raise the feature level: the leader supports only level {}; upgrade all nodes and replicators first",
             response.level
         )));
     }
+    let warnings = levels.archiver_warnings();
     let raised = FeatureLevelRaiseReport {
         previous_level: response.previous_level,
         feature_level: response.level,
-        changes: if response.level >= CHUNKS_LEVEL {
-            changes
-        } else {
-            &[]
-        },
+        changes: levels.changes,
+        outdated_archivers: levels.outdated_archivers,
     };
     announce(raised.changes);
-    let sentence = || match (raised.previous_level, raised.feature_level) {
+    if common.output == OutputFormat::Raw {
+        announce(&warnings);
+    }
+    let sentence = match (raised.previous_level, raised.feature_level) {
         (previous, level) if previous == level => format!("The feature level is already {level}"),
         (previous, level) => format!("Raised the feature level from {previous} to {level}"),
     };
-    BufferedStdout::stdout().result(common.output, &raised, sentence, || {
-        raised.feature_level.to_string()
-    })
+    let lines = [vec![sentence], warnings].concat();
+    BufferedStdout::stdout().result(
+        common.output,
+        &raised,
+        || lines.join("\n"),
+        || raised.feature_level.to_string(),
+    )
 }

@@ -46,7 +46,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &GetArgs) -> Result<
             "operation {index} has expired; if the cluster has an archive, look there with `raftctl archive read --from URL`"
         )));
     }
-    let operations = found?.map(|batch| batch.operations).unwrap_or_default();
+    let operations = found?.map_or_default(|batch| batch.operations);
     let operation = operations.first().ok_or_else(|| {
         CliError::failed(format!(
             "there is no operation {index} yet; see the last with `raftctl watch --last 1`"

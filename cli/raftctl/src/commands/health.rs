@@ -1,15 +1,13 @@
 //! `health`: the verdict that follows from the findings of `explain`.
 
-use std::{
-    net::IpAddr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftlog_health::{
     ClusterHealth, HealthFinding, HealthFindingImpact, HealthFindingKind, NodeObservation,
     ObservedConsumerList, member, words,
 };
+use raftlog_net::address::is_loopback;
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -31,6 +29,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Interval between the checks of `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// `--wait` gives a healthy cluster at most this time to finish raising its feature level.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HealthArgs {
@@ -102,6 +103,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &HealthArgs) -> Resu
     };
     let survey = ClusterStatusCollector::new(common, response_timeout)?;
     let deadline = Instant::now() + wait;
+    let mut raise_deadline = None;
     let (mut health, nodes, is_local) = loop {
         let nodes = survey.nodes().await;
         let is_local = common.origin == EndpointOrigin::Chosen && is_local_check(&nodes);
@@ -110,7 +112,10 @@ pub(crate) async fn run(common: &CommandContext, arguments: &HealthArgs) -> Resu
         } else {
             evaluate(&nodes)
         };
-        if is_sufficient(&health, arguments) || Instant::now() + CHECK_INTERVAL > deadline {
+        let now = Instant::now();
+        let awaits_raise =
+            is_about_to_gain_features(&nodes) && now < *raise_deadline.get_or_insert(now + RAISE_TIMEOUT);
+        if (is_sufficient(&health, arguments) && !awaits_raise) || now + CHECK_INTERVAL > deadline {
             break (health, nodes, is_local);
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -153,6 +158,12 @@ pub(crate) async fn run(common: &CommandContext, arguments: &HealthArgs) -> Resu
 
 fn is_sufficient(health: &ClusterHealthReport, arguments: &HealthArgs) -> bool {
     health.healthy || (arguments.available && health.available)
+}
+
+/// Whether all members work, and the feature level is rising. A new cluster is ready a moment before it has its highest level, and a
+/// script that has waited for it expects all features.
+fn is_about_to_gain_features(nodes: &[NodeObservation]) -> bool {
+    ClusterHealth::new(nodes).is_feature_level_rising() && evaluate(nodes).healthy
 }
 
 fn state(health: &ClusterHealthReport) -> &'static str {
@@ -201,12 +212,6 @@ fn is_local_check(nodes: &[NodeObservation]) -> bool {
         let has_other_address = |view: &NodeStatus| !is_loopback(&view.client_address);
         is_loopback(&node.endpoint) && node.status.as_ref().is_none_or(has_other_address)
     })
-}
-
-fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// Judges only the nodes at the endpoints: a node must not be restarted because another member is down, or an executor fails.
@@ -467,6 +472,14 @@ mod tests {
             view.security_problem = "it has expired".to_owned();
         })]);
         assert!(!evaluate(&nodes).healthy && evaluate_locally(&nodes).healthy);
+    }
+
+    #[test]
+    fn wait_lasts_until_the_level_has_risen_only_if_all_members_work() {
+        let behind = || changed(2, |view| view.feature_level = 6);
+        assert!(is_about_to_gain_features(&with([behind()])));
+        assert!(!is_about_to_gain_features(&with([behind(), unreachable(5)])));
+        assert!(!is_about_to_gain_features(&with([])));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use raftlog_proto::v1::{AcceptHistoryLossRequest, NodeStatus};
 use serde::Serialize;
 
 use crate::{
-    cluster::status_collector::ClusterStatusCollector,
+    cluster::{cluster_status, status_collector::ClusterStatusCollector},
     settings::{common::CommandContext, flags::duration},
     terminal::{
         confirmation,
@@ -74,6 +74,9 @@ pub(crate) async fn run(common: &CommandContext, command: &HistoryCommand) -> Re
         .nodes()
         .await;
     let health = ClusterHealth::new(&nodes);
+    if !health.has_members() {
+        return Err(CliError::failed(cluster_status::no_member(&nodes)));
+    }
     let lacking = lacking_members(&health)?;
     let lost = lost_members(&health, &arguments.lost)?;
     let plan = call_each(&client, &lacking, &lost, AcceptHistoryLossPhase::Check).await?;
@@ -91,11 +94,6 @@ pub(crate) async fn run(common: &CommandContext, command: &HistoryCommand) -> Re
 }
 
 fn lacking_members<'a>(health: &ClusterHealth<'a>) -> Result<Vec<&'a NodeStatus>, CliError> {
-    if !health.has_members() {
-        return Err(CliError::failed(
-            "no member of a cluster answered: check --endpoints, and see `raftctl status`",
-        ));
-    }
     let mut lacking = health.members.clone();
     lacking.retain(|status| history::can_begin_later(status));
     if lacking.is_empty() {

@@ -13,7 +13,6 @@ pub(crate) mod deliver;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod erase;
-mod event_store;
 pub(crate) mod executor;
 pub(crate) mod expiry;
 pub(crate) mod explain;
@@ -24,6 +23,7 @@ pub(crate) mod history;
 mod http_access;
 pub(crate) mod import;
 pub(crate) mod leader;
+mod local_features;
 pub(crate) mod member;
 mod new_directory;
 pub(crate) mod parked;
@@ -81,8 +81,9 @@ pub(crate) enum RaftctlCommand {
     Schedule(schedule::ScheduleArgs),
     /// Append the operations of an export, also one of another store
     ///
-    /// Keeps subjects, headers, data and order, and adds the header `original-time`. Skips stubs, and subjects that begin with `$`. It passes
-    /// over what the log already has, so the same command continues after an interruption. Needs the permissions submit and read.
+    /// Keeps subjects, headers, data and order, adds the header `original-time`, and sets pending schedules. It checks the whole input before
+    /// its first append. It passes over what the log already has, so the same command continues after an interruption. Needs the permissions
+    /// submit and read.
     Import(import::ImportArgs),
     /// Send a query to the executor of a replicator
     ///
@@ -109,8 +110,7 @@ pub(crate) enum RaftctlCommand {
     /// Print committed operations
     ///
     /// Reads them from a replicator, up to the last operation that is committed, and with --follow also later
-    /// operations. Replicators drop old operations: by default, each keeps up to a quarter of its volume, at most 4 GiB;
-    /// its --retain flags change that, and --retain-all keeps everything.
+    /// operations. A replicator drops old operations only if it has a cap, such as --retain-bytes.
     Watch(watch::WatchArgs),
     /// Print the committed operation with an index
     Get(get::GetArgs),
@@ -149,8 +149,8 @@ pub(crate) enum RaftctlCommand {
     Deliver(Box<deliver::DeliverArgs>),
     /// Show the feature level and what holds it back, or raise it
     ///
-    /// Subjects, conditions and atomic appends need level 3. An upgraded cluster raises its level by itself, once all members have
-    /// supported it for --feature-level-delay.
+    /// A new cluster gets the highest level by itself. An upgraded or restored cluster gets it only by `feature-level raise`, and can
+    /// go back to its previous version until then.
     FeatureLevel(feature_level::FeatureLevelArgs),
     /// Erase the data and headers of operations, while the cluster runs
     ///
@@ -176,7 +176,7 @@ pub(crate) enum RaftctlCommand {
     /// Measure throughput and latency
     ///
     /// Also prints the floor: the lowest latency that this host allows, which is the sum of two gRPC round trips and of
-    /// the fsyncs of a majority of five nodes.
+    /// the fsyncs of a majority of five nodes. It appends made-up operations, and so rejects a cluster that is in use.
     Bench(bench::BenchArgs),
     /// Save the addresses of clusters under names
     ///
@@ -185,8 +185,8 @@ pub(crate) enum RaftctlCommand {
     Context(context::ContextCommand),
     /// Create certificates for a cluster that is run by hand
     ///
-    /// The CA `peer-ca` signs the certificates of members and servers, and `client-ca` those of clients. On Kubernetes, the operator
-    /// creates the certificates of members and servers.
+    /// Begin with `raftctl cert init HOST...`. The CA `peer-ca` signs the certificates of members and servers, and `client-ca` those of
+    /// clients. On Kubernetes, the operator creates the certificates of members and servers.
     #[command(subcommand)]
     Cert(cert::CertCommand),
     /// Print a shell completion script

@@ -10,7 +10,7 @@ use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
 use crate::{
-    cluster::status_collector::ClusterStatusCollector,
+    cluster::{cluster_status, status_collector::ClusterStatusCollector},
     diagnosis::{
         executor_status::remark,
         status_json::{self, OrderedJsonObject, role},
@@ -62,12 +62,14 @@ pub(crate) async fn run(common: &CommandContext, arguments: &StatusArgs) -> Resu
     )?;
     if has_answer {
         Ok(())
+    } else if let Some(refusal) = cluster_status::refusal(&nodes) {
+        Err(CliError::failed(refusal))
     } else {
         let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();
         Err(CliError::failed(format!(
             "no node answered at {}: check --endpoints and that the nodes are running{}",
             endpoints.join(", "),
-            crate::terminal::advice::demo(&endpoints)
+            crate::terminal::advice::when_unreachable(&nodes)
         )))
     }
 }
@@ -297,8 +299,8 @@ mod tests {
         let nodes = [healthy(1), healthy(2), unreachable(3)];
         let expected = "\
 NODE  ENDPOINT        ROLE         TERM  LEADER  COMMIT  LAST  PERSISTED  EXECUTED  LEVEL  SUPPORTS  READY  REASON
-1     127.0.0.1:5001  leader       3     1       10      10    10         9         1      1-2       yes    follows node 1
-2     127.0.0.1:5002  follower     3     1       10      10    10         9         1      1-2       yes    follows node 1
+1     127.0.0.1:5001  leader       3     1       10      10    10         9         7      1-7       yes    follows node 1
+2     127.0.0.1:5002  follower     3     1       10      10    10         9         7      1-7       yes    follows node 1
 -     127.0.0.1:5003  unreachable  -     -       -       -     -          -         -      -         no     cannot connect: Connection refused (os error 111)";
         assert_eq!(render(&nodes), expected);
         assert_eq!(raw(&nodes), "1 leader\n2 follower");
@@ -308,10 +310,10 @@ NODE  ENDPOINT        ROLE         TERM  LEADER  COMMIT  LAST  PERSISTED  EXECUT
     fn table_fits_a_terminal() {
         let nodes = [healthy(1), healthy(2), unreachable(3)];
         let expected = "\
-NODE  ROLE         FIRST  COMMIT  EXECUTED  DISK  VERSION  READY
-1     leader       1      10      9         25%   0.1.0    yes
-2     follower     1      10      9         25%   0.1.0    yes
--     unreachable  -      -       -         -     -        -
+NODE  ROLE         FIRST  COMMIT  EXECUTED  DISK  VERSION       READY
+1     leader       1      10      9         25%   0.6.0+c0ffee  yes
+2     follower     1      10      9         25%   0.6.0+c0ffee  yes
+-     unreachable  -      -       -         -     -             -
 (a wider terminal shows more, and -o yaml shows everything)
 127.0.0.1:5003: cannot connect: Connection refused (os error 111)";
         assert_eq!(render_for_terminal(&nodes, 64), expected);

@@ -7,7 +7,7 @@ use crate::terminal::text;
 
 /// Describes anything unusual about its executor as the end of a line; empty if there is nothing.
 pub(crate) fn remark(status: &NodeStatus) -> String {
-    member::executor(status).map(remark_on).unwrap_or_default()
+    member::executor(status).map_or_default(remark_on)
 }
 
 fn remark_on(executor: &ExecutorStatus) -> String {

@@ -1,7 +1,14 @@
 //! The status of nodes as scripts get it, with the field names of the gRPC API. Released fields keep their names and their order.
 
-use raftlog_health::{ClusterHealth, NodeObservation, history::HistoryStatusJson, member};
-use raftlog_proto::v1::{ExecutorStatus, FeatureLevelWait, FeatureLevelWaitKind, NodeStatus, Role};
+use raftlog_health::{
+    ClusterHealth, NodeObservation,
+    history::HistoryStatusJson,
+    member,
+    volume::{self, VolumeForecastJson},
+};
+use raftlog_proto::v1::{
+    ExecutorStatus, FeatureLevelWait, FeatureLevelWaitKind, NodeStatus, Role, VolumeForecast,
+};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
@@ -137,7 +144,7 @@ fn with_status(object: OrderedJsonObject, status: &NodeStatus) -> OrderedJsonObj
         .with("attributes_from", known(status.attributes_from))
         .with("history_from", member::history_from(status))
         .with("retain_all", status.retain_all)
-        .with("replicator_retain_all", member::replicator_retains_all(status))
+        .with("replicator_retain_all", member::replicator_keeps_history(status))
         .list("followers", followers)
         .with("log_time_offset_micros", status.log_time_offset_micros)
         .with("client_address", status.client_address.as_str())
@@ -151,6 +158,9 @@ fn with_status(object: OrderedJsonObject, status: &NodeStatus) -> OrderedJsonObj
             "history",
             serde_json::json!(status.history.map(HistoryStatusJson::from)),
         )
+        .with("volume", forecast(status.volume.as_ref()))
+        .with("replicator_volume", forecast(volume::of_replicator(status)))
+        .with("replicator_cap", cap(status))
 }
 
 /// The copies of the history; `None` if no member that responds keeps all operations.
@@ -164,6 +174,18 @@ pub(crate) fn copies(health: &ClusterHealth<'_>) -> Option<OrderedJsonObject> {
         .with("whole_nodes", whole)
         .with("unknown_nodes", copies.unknown());
     Some(object)
+}
+
+/// The cap in the flags of the node's replicator, or null.
+fn cap(status: &NodeStatus) -> Value {
+    let cap = status.replicator.as_ref().and_then(|replicator| replicator.cap);
+    cap.map_or(Value::Null, |cap| {
+        serde_json::json!({"operations": cap.operations, "age_milliseconds": cap.age_milliseconds, "bytes": cap.bytes})
+    })
+}
+
+fn forecast(volume: Option<&VolumeForecast>) -> Value {
+    serde_json::json!(volume.copied().map(VolumeForecastJson::from))
 }
 
 fn executor(executor: &ExecutorStatus) -> OrderedJsonObject {

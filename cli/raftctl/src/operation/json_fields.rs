@@ -49,6 +49,29 @@ impl<'a> JsonFields<'a> {
         spellings.find(|name| self.has(name)).unwrap_or(usual)
     }
 
+    /// The value of a field, if that is a string.
+    pub(crate) fn text(&self, name: &str) -> Option<String> {
+        serde_json::from_str(self.get(name)?.get()).ok()
+    }
+
+    /// The value of a field, if that is a whole number. JavaScript writes a large one as a string, and jq with an exponent.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "it is whole and not negative"
+    )]
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        let text = self.get(name)?.get().trim_matches('"');
+        let rounded = || {
+            text.parse()
+                .ok()
+                .filter(|number: &f64| *number >= 0.0 && number.fract() == 0.0)
+        };
+        text.parse()
+            .ok()
+            .or_else(|| rounded().map(|number| number as u64))
+    }
+
     /// The value of a field, if that is an object.
     pub(crate) fn object(&self, name: &str) -> Option<Self> {
         let json = self.get(name)?.get();

@@ -32,10 +32,12 @@ pub(crate) struct JsonLineOperation {
     pub(crate) submitter: String,
     pub(crate) time: Option<String>,
     pub(crate) erased: bool,
+    /// `None` for a dead letter too, as those are not in the order of the log.
+    pub(crate) index: Option<u64>,
 }
 
 impl JsonLineOperation {
-    /// The field `erased` is missing in the tombstones of a restore, and in all that raftctl 0.3.0 prints.
+    /// The field `erased` is missing in the tombstones of a restore, and in files that raftctl 0.3.0 has exported.
     pub(crate) fn is_tombstone(&self) -> bool {
         let has_header = self.headers.get("erased").is_some_and(|value| value == "true");
         self.erased || (has_header && self.headers.len() == 1 && self.data == "erased")
@@ -45,7 +47,7 @@ impl JsonLineOperation {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OperationJsonParseMode {
     Import,
-    /// It needs no time. `operation` and `operation_hex` override the other data, as scripts for raftctl 0.3.0 change only those.
+    /// It needs no time. `operation` and `operation_hex` override the other data, so that a script has to change only those.
     StateMachine,
 }
 
@@ -54,6 +56,8 @@ pub(crate) struct ParsedOperationJsonLine {
     /// With tombstones.
     pub(crate) operations: Vec<JsonLineOperation>,
     pub(crate) ignored_fields: Vec<String>,
+    /// The prefixes of the pending schedules that the export lacks.
+    pub(crate) omits_schedules: Vec<String>,
 }
 
 /// The operations in a line, for a state machine: without tombstones, indexes and times.
@@ -107,6 +111,8 @@ impl ParsedOperationJsonLine {
         } else {
             self.operations.extend(take_operation(&mut fields, purpose)?);
         }
+        let omitted: Option<Vec<String>> = fields.take("omits_schedules", "an array of strings")?;
+        self.omits_schedules.extend(omitted.unwrap_or_default());
         fields.discard(&POSITION_FIELDS);
         self.ignored_fields
             .extend(fields.into_rest().map(|(name, _)| name));
@@ -141,6 +147,7 @@ fn take_operation(
         submitter: fields.take_text("submitter")?.unwrap_or_default(),
         time: fields.take("time", "null, or a time such as 2026-01-31T12:00:00Z")?,
         erased,
+        index: fields.number("index").filter(|_| !fields.has("attempts")),
     }))
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct LoggedOperationView {
     data: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_base64: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    omits_schedules: Vec<String>,
 }
 
 /// The columns of the table.
@@ -88,6 +90,21 @@ pub(crate) fn print_with(
     records.record(output, &view, &cells, data)
 }
 
+/// Prints the line of JSON by which an export says that it lacks the pending schedules of these prefixes.
+pub(crate) fn print_omitting_schedules(
+    prefixes: &[String],
+    operation: &LoggedOperation,
+    resume_token: Option<String>,
+    output: &mut BufferedStdout,
+    records: &mut RecordPrinter,
+) -> Result<(), CliError> {
+    let view = LoggedOperationView {
+        omits_schedules: prefixes.to_vec(),
+        ..view(operation, resume_token)
+    };
+    records.record(output, &view, &[], &operation.data)
+}
+
 /// The cell with the header `type`. Only a terminal gets it, as the columns that scripts read never change.
 pub(crate) fn type_cell(operation: &LoggedOperation) -> Option<(&'static str, usize, String)> {
     IS_TERMINAL.then(|| ("TYPE", 16, type_of(operation)))
@@ -120,6 +137,7 @@ pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) ->
         resume_token,
         data: utf8.map(str::to_owned),
         data_base64: utf8.is_none().then(|| STANDARD.encode(&operation.data)),
+        omits_schedules: Vec::new(),
     }
 }
 

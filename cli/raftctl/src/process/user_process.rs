@@ -8,6 +8,7 @@ use std::{
     process::Stdio,
 };
 
+use raftlog_storage::{PRIVATE_DIRECTORY_MODE, create_private_directory};
 use rustix::process::{Pid, Signal, WaitOptions};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -44,7 +45,7 @@ impl StateMachineProcessSpec {
 
     pub(crate) fn spawn(&self, stdout: Stdio, stderr: Stdio) -> io::Result<(Child, ProcessGroupGuard)> {
         let (binary, arguments) = self.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        std::fs::create_dir_all(&self.data)?;
+        create_private_directory(&self.data)?;
         // An earlier instance may have left it.
         let _ = std::fs::remove_file(&self.socket);
         // Orphans become children of this process, so that it can wait for them.
@@ -103,15 +104,21 @@ impl Drop for ProcessGroupGuard {
     }
 }
 
+/// Makes temporary directories that other users cannot enter.
+pub(crate) fn private_temporary(prefix: &str) -> tempfile::Builder<'_, 'static> {
+    let mut builder = tempfile::Builder::new();
+    let private = std::fs::Permissions::from_mode(PRIVATE_DIRECTORY_MODE);
+    builder.prefix(prefix).permissions(private);
+    builder
+}
+
 /// A directory for sockets, whose paths have at most 107 bytes. Other users cannot enter it: whoever connects can change the state.
 pub(crate) fn private_directory() -> Result<TempDir, CliError> {
     const PARENT_BYTES_MAX: usize = 64;
     let parent = Some(std::env::temp_dir())
         .filter(|parent| parent.is_absolute() && parent.as_os_str().len() <= PARENT_BYTES_MAX)
         .unwrap_or_else(|| "/tmp".into());
-    tempfile::Builder::new()
-        .prefix("raftctl-")
-        .permissions(std::fs::Permissions::from_mode(0o700))
+    private_temporary("raftctl-")
         .tempdir_in(&parent)
         .map_err(|error| {
             CliError::failed(format!(

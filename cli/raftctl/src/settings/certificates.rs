@@ -1,6 +1,7 @@
 //! Certificates and keys in a directory: `NAME.crt` and `NAME.key`.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, Permissions},
     io::{self, Write as _},
     os::unix::fs::PermissionsExt as _,
@@ -32,41 +33,32 @@ pub(crate) struct CertificateDirectory<'a> {
 
 impl CertificateDirectory<'_> {
     pub(crate) fn certificate(&self, name: &str) -> PathBuf {
-        self.file(name, "crt")
+        self.join(format!("{name}.crt"))
     }
 
     pub(crate) fn key(&self, name: &str) -> PathBuf {
-        self.file(name, "key")
+        self.join(format!("{name}.key"))
     }
 
-    fn file(&self, name: &str, extension: &str) -> PathBuf {
-        let file = self.path.join(format!("{name}.{extension}"));
+    /// The path of an entry, as short as users would write it.
+    pub(crate) fn join(&self, name: impl AsRef<Path>) -> PathBuf {
+        let file = self.path.join(name);
         file.strip_prefix(".").map(Path::to_owned).unwrap_or(file)
     }
 
-    /// Creates a CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
+    /// Creates a CA.
     pub(crate) fn create_ca(&self, name: &str) -> anyhow::Result<CertificateAuthority> {
         self.check(name)?;
-        let unique = format!("{name} {:08x}", rand::random::<u32>());
-        let ca = CertificateAuthority::create(&unique, SystemTime::now())?;
+        let ca = new_ca(name)?;
         self.write(name, ca.pair())?;
         Ok(ca)
     }
 
     /// The CA that was created under this name.
     pub(crate) fn open_ca(&self, name: &str) -> anyhow::Result<CertificateAuthority> {
-        let read = |file: PathBuf| {
-            let text = fs::read(&file).map(|contents| String::from_utf8_lossy(&contents).into_owned());
-            text.map_err(|error| {
-                anyhow!(
-                    "cannot read {}: {error}; create the CA with `raftctl cert ca`, or choose another with --ca",
-                    file.display()
-                )
-            })
-        };
         Ok(CertificateAuthority::open(PemCertAndKey {
-            certificate: read(self.certificate(name))?,
-            key: read(self.key(name))?,
+            certificate: read_ca_file(&self.certificate(name))?,
+            key: read_ca_file(&self.key(name))?,
         })?)
     }
 
@@ -75,11 +67,15 @@ impl CertificateDirectory<'_> {
         &self,
         ca: &CertificateAuthority,
         name: &str,
+        group: Option<&str>,
         hosts: &[String],
         purpose: CertificatePurpose,
     ) -> anyhow::Result<()> {
         self.check(name)?;
-        self.write(name, &ca.issue(name, hosts, purpose, SystemTime::now())?)
+        self.write(
+            name,
+            &ca.issue_in_group(name, group, hosts, purpose, SystemTime::now())?,
+        )
     }
 
     /// Fails before anything is created if a file exists.
@@ -95,45 +91,70 @@ impl CertificateDirectory<'_> {
     }
 
     fn write(&self, name: &str, pair: &PemCertAndKey) -> anyhow::Result<()> {
-        let certificate = self.certificate(name);
-        let key = self.key(name);
-        for (file, text, mode) in [
-            (key, &pair.key, KEY_MODE),
-            (certificate, &pair.certificate, CERTIFICATE_MODE),
-        ] {
-            self.write_file(&file, text, mode)
-                .map_err(|error| anyhow!("cannot write {}: {error}", file.display()))?;
-        }
-        Ok(())
+        fs::create_dir_all(self.path).map_err(|error| {
+            anyhow!(
+                "cannot create {}: {error}; choose another --folder",
+                self.path.display()
+            )
+        })?;
+        write_file(&self.key(name), pair.key.as_bytes(), self.replaces)?;
+        write_file(
+            &self.certificate(name),
+            pair.certificate.as_bytes(),
+            self.replaces,
+        )
     }
+}
 
-    /// Creates the file as a whole, with its mode from the start.
-    fn write_file(&self, file: &Path, text: &str, mode: u32) -> io::Result<()> {
-        fs::create_dir_all(self.path)?;
+/// A new CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
+pub(crate) fn new_ca(name: &str) -> anyhow::Result<CertificateAuthority> {
+    let unique = format!("{name} {:08x}", rand::random::<u32>());
+    Ok(CertificateAuthority::create(&unique, SystemTime::now())?)
+}
+
+/// The certificate or the key of a CA.
+pub(crate) fn read_ca_file(file: &Path) -> anyhow::Result<String> {
+    let text = fs::read(file).map(|contents| String::from_utf8_lossy(&contents).into_owned());
+    text.map_err(|error| {
+        anyhow!(
+            "cannot read {}: {error}; give the --folder with the CA, or create one with `raftctl cert init HOST...` or `raftctl cert ca`",
+            file.display()
+        )
+    })
+}
+
+/// Creates the file as a whole, with its mode from the start: `NAME.key` is for its owner alone.
+pub(crate) fn write_file(file: &Path, contents: &[u8], replaces: bool) -> anyhow::Result<()> {
+    let is_key = file.as_os_str().as_encoded_bytes().ends_with(b".key");
+    let mode = if is_key { KEY_MODE } else { CERTIFICATE_MODE };
+    let write = || {
         let mut new = tempfile::Builder::new()
             .permissions(Permissions::from_mode(mode))
-            .tempfile_in(self.path)?;
-        new.write_all(text.as_bytes())?;
-        if self.replaces {
+            .tempfile_in(file.parent().unwrap_or(Path::new(".")))?;
+        new.write_all(contents)?;
+        new.as_file().sync_all()?;
+        if replaces {
             new.persist(file)?;
         } else {
             new.persist_noclobber(file)?;
         }
-        Ok(())
-    }
+        io::Result::Ok(())
+    };
+    write().map_err(|error| anyhow!("cannot write {}: {error}", file.display()))
 }
 
 /// The names in the certificate of a member or a server.
 pub(crate) fn names(name: &str, hosts: &[String]) -> Vec<String> {
     let all = std::iter::once(name).chain(LOCAL_NAMES);
     let all = all.chain(hosts.iter().map(String::as_str));
-    all.map(str::to_owned).collect()
+    let mut seen = BTreeSet::new();
+    all.filter(|name| seen.insert(*name)).map(str::to_owned).collect()
 }
 
 /// The path as a word of a shell command.
 pub(crate) fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./+=:@%".contains(&byte);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./+=:@%,".contains(&byte);
     if text.bytes().all(is_plain) {
         text
     } else {

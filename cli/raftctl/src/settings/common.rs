@@ -37,13 +37,13 @@ pub(crate) struct CommandContext {
 }
 
 impl CommandContext {
-    /// A cluster on this host, as `raftctl demo` starts it.
+    /// A cluster on this host, as `raftctl demo` starts it. The volume of a pod is for another cluster.
     pub(crate) fn on_localhost(output: OutputFormat) -> Result<Self, CliError> {
         Ok(Self {
             endpoints: EndpointList::on_localhost(FIRST_PORT).map_err(CliError::usage)?,
             origin: EndpointOrigin::Default,
             replicators: None,
-            credentials: Credentials::default(),
+            credentials: Credentials::default().without_volume(),
             lacks_read: false,
             output,
             name: None,
@@ -85,15 +85,13 @@ impl CommandContext {
         Ok(OperationLog::with_credentials(replicators, options, credentials)?)
     }
 
-    /// The credentials for all connections. The addresses that nodes report have no scheme, and are used with TLS if any other is.
+    /// The credentials for all connections. The addresses that nodes report have no scheme, and are used like the given ones.
     pub(crate) fn for_all_connections(&self) -> Credentials {
-        let replicators = self.replicators.iter().flat_map(|replicators| replicators.iter());
-        let credentials = self.credentials.clone();
-        if self.endpoints.iter().chain(replicators).any(Endpoint::is_tls) {
-            credentials.with_tls()
-        } else {
-            credentials
-        }
+        let replicators = self.replicators.as_deref().unwrap_or_default();
+        self.credentials
+            .clone()
+            .with_schemes_of(&self.endpoints)
+            .with_schemes_of(replicators)
     }
 }
 

@@ -3,13 +3,13 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
-    io,
     path::{Path, PathBuf},
 };
 
+use clap::builder::{BoolishValueParser, TypedValueParser as _};
 use clap::{Args, ValueEnum as _};
 use raftlog_client::Credentials;
-use raftlog_tls::{CertificateNames, TlsMode};
+use raftlog_tls::{CertificateNames, TlsMode, directory};
 use serde::{Deserialize, Serialize};
 
 use crate::terminal::failure::CliError;
@@ -21,8 +21,9 @@ const LOCAL: &str = "localhost";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CredentialFlags {
-    /// Connect with TLS, and trust servers of the CAs in this PEM file [default: TLS only with https:// endpoints,
-    /// for which those of the system are trusted]
+    /// Connect with TLS, and trust servers of the CAs in this PEM file [default: without --cert, --token-file and http://, ca.crt and
+    /// token in `/var/run/secrets/raftlog.io` or `RAFTLOG_SECRETS_DIR`; otherwise TLS only with https:// endpoints, for which the CAs of
+    /// the system are trusted]
     #[arg(
         long,
         global = true,
@@ -77,6 +78,16 @@ pub(crate) struct CredentialFlags {
 }
 
 impl CredentialFlags {
+    /// The flags --cacert, --cert and --key.
+    pub(crate) fn of_files(cacert: PathBuf, cert: PathBuf, key: PathBuf) -> Self {
+        Self {
+            cacert: Some(cacert),
+            cert: Some(cert),
+            key: Some(key),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -104,8 +115,14 @@ impl CredentialFlags {
     }
 
     /// The same files, whatever the working directory of a later command is.
-    pub(crate) fn absolute(self) -> io::Result<Self> {
-        let absolute = |file: Option<PathBuf>| file.map(std::path::absolute).transpose();
+    pub(crate) fn absolute(self) -> Result<Self, CliError> {
+        let absolute = |file: Option<PathBuf>| {
+            file.map(std::path::absolute).transpose().map_err(|error| {
+                CliError::failed(format!(
+                    "cannot find the working directory: {error}; give absolute paths"
+                ))
+            })
+        };
         Ok(Self {
             cacert: absolute(self.cacert)?,
             cert: absolute(self.cert)?,
@@ -115,7 +132,8 @@ impl CredentialFlags {
         })
     }
 
-    /// The credentials of a command. Without flags, those of the node in whose container it runs, if any.
+    /// The credentials of a command. Without flags, those of the node in whose container it runs, if any. The client uses
+    /// the volume of its pod only without either.
     pub(crate) fn credentials(self) -> Result<Credentials, CliError> {
         if self.is_empty() {
             return Ok(of_node(|name| env::var_os(name)).unwrap_or_default());
@@ -148,16 +166,30 @@ fn incomplete(given: &str, missing: &str) -> CliError {
 
 /// The certificate of a node, from the variables of `raft-node`. With it, raftctl connects like the node itself.
 fn of_node(variable: impl Fn(&str) -> Option<OsString>) -> Option<Credentials> {
-    let file = |name| variable(name).map(PathBuf::from).filter(|file| file.is_file());
-    let authorities = file("RAFT_TLS_CA")?;
-    let certificate = file("RAFT_TLS_CERT")?;
-    let key = file("RAFT_TLS_KEY")?;
+    let file = |name, in_directory: &str| {
+        let given = variable(name).map(PathBuf::from);
+        let file = given.or_else(|| Some(Path::new(&variable("RAFT_TLS_DIR")?).join(in_directory)));
+        file.filter(|file| file.is_file())
+    };
+    let authorities = file("RAFT_TLS_CA", directory::PEER_CA)?;
+    let certificate = file("RAFT_TLS_CERT", directory::MEMBER_CERT)?;
+    let key = file("RAFT_TLS_KEY", directory::MEMBER_KEY)?;
     let mode = |name| TlsMode::from_str(variable(name)?.to_str()?, true).ok();
     let given = NodeTlsModes {
         peers: mode("RAFT_TLS_PEERS"),
         clients: mode("RAFT_TLS_CLIENTS"),
+        anonymous: None,
     };
-    let modes = file("RAFT_ACCESS").map_or(given, |access| NodeTlsModes::in_file(&access).or(given));
+    let in_file = file("RAFT_ACCESS", directory::ACCESS).map(|access| NodeTlsModes::in_file(&access));
+    let mut modes = in_file.unwrap_or_default().or(given);
+    let is_true = |value: OsString| {
+        BoolishValueParser::new()
+            .parse_ref(&clap::Command::default(), None, &value)
+            .unwrap_or(false)
+    };
+    if variable("RAFT_TLS_DIR").is_some() || !variable("RAFT_INSECURE").is_some_and(is_true) {
+        modes = modes.or(NodeTlsModes::REQUIRED);
+    }
     if !modes.need_tls() {
         return None;
     }
@@ -196,14 +228,23 @@ fn has_local_name(certificate: &Path) -> bool {
 }
 
 /// The TLS modes of a node, as far as they are known.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct NodeTlsModes {
     peers: Option<TlsMode>,
     clients: Option<TlsMode>,
+    /// The permissions of a client without an identity.
+    anonymous: Option<Vec<String>>,
 }
 
 impl NodeTlsModes {
+    /// What certificates imply without `--insecure`.
+    const REQUIRED: Self = Self {
+        peers: Some(TlsMode::Require),
+        clients: Some(TlsMode::Require),
+        anonymous: None,
+    };
+
     /// The modes in an access file, which replace those of the flags.
     fn in_file(file: &Path) -> Self {
         let contents = std::fs::read(file).unwrap_or_default();
@@ -217,14 +258,23 @@ impl NodeTlsModes {
         Self {
             peers: self.peers.or(other.peers),
             clients: self.clients.or(other.clients),
+            anonymous: self.anonymous.or(other.anonymous),
         }
     }
 
-    /// Whether all members accept TLS, as far as this node knows. Before, some may understand only plaintext, which all accept until then.
-    fn need_tls(self) -> bool {
+    /// Whether all members accept TLS, as far as this node knows, or a command needs an identity. Before, some members may understand only
+    /// plaintext, which all accept until then.
+    fn need_tls(&self) -> bool {
+        let is_closed = self
+            .anonymous
+            .as_ref()
+            .is_some_and(|may| !may.iter().any(|permission| permission == "admin"));
         match (self.peers, self.clients) {
-            (None, None) => true,
-            (peers, clients) => peers.is_some_and(TlsMode::dials_tls) || clients == Some(TlsMode::Require),
+            (None, None) | (_, Some(TlsMode::Require)) => true,
+            (peers, clients) => {
+                peers.is_some_and(TlsMode::dials_tls)
+                    || (is_closed && clients.is_some_and(|mode| mode != TlsMode::Off))
+            }
         }
     }
 }
@@ -271,6 +321,8 @@ mod tests {
         for (modes, is_used) in [
             ("{peers: off, clients: off}", false),
             ("{peers: off, clients: allow, anonymous: [admin]}", false),
+            ("{peers: off, clients: allow, anonymous: []}", true),
+            ("{peers: off, clients: off, anonymous: [read]}", false),
             ("{peers: allow, clients: allow}", false),
             ("{peers: prefer, clients: off}", true),
             ("peers: allow\nclients: require\n", true),
@@ -281,7 +333,26 @@ mod tests {
             assert_eq!(found(&variables).is_some(), is_used, "{modes}");
         }
         variables.insert("RAFT_TLS_PEERS", "off".into());
+        assert!(found(&variables).is_some(), "clients need TLS");
+        variables.insert("RAFT_INSECURE", "true".into());
         assert_eq!(found(&variables), None);
+    }
+
+    #[test]
+    fn the_files_of_a_node_may_be_in_its_directory() {
+        let folder = tempfile::tempdir().unwrap();
+        let [ca, certificate, key] = [directory::PEER_CA, directory::MEMBER_CERT, directory::MEMBER_KEY]
+            .map(|name| folder.path().join(name));
+        for file in [&ca, &certificate, &key] {
+            fs::write(file, "").unwrap();
+        }
+        let expected = Credentials::default()
+            .with_authorities(ca)
+            .with_certificate(certificate, key);
+        assert_eq!(
+            of_node(|name| (name == "RAFT_TLS_DIR").then(|| folder.path().into())),
+            Some(expected)
+        );
     }
 
     #[test]

@@ -111,12 +111,6 @@ impl ConsumerDeclarationFlags {
                     "--update allows other subjects or prefixes and a shorter delay, but no other order",
                 )
             }
-            Error::Refused { reason, .. }
-                if reason == reason::FEATURE_UNAVAILABLE && self.delay_milliseconds > Some(0) =>
-            {
-                CliError::from(error)
-                    .with_note("the consumer may exist without the delay, so start no worker for it yet")
-            }
             _ => error.into(),
         }
     }

@@ -59,7 +59,7 @@ pub(crate) fn positive_duration(text: &str, examples: &str) -> anyhow::Result<Du
 
 /// Parses RFC 3339. A time without an offset is in UTC.
 pub(crate) fn time(text: &str) -> Option<UserTimestamp> {
-    UserTimestamp::parse(text).or_else(|| UserTimestamp::parse(&format!("{text}Z")))
+    UserTimestamp::parse_or_utc(text)
 }
 
 /// A time, or a duration before now.

@@ -34,6 +34,28 @@ pub(crate) struct SavedClusters {
     other: Map<String, Value>,
 }
 
+impl SavedClusters {
+    /// Saves a cluster, which is in use if no other is. Returns a line that says so.
+    pub(crate) fn save(
+        &mut self,
+        name: &str,
+        endpoints: Vec<String>,
+        replicators: Vec<String>,
+        tls: CredentialFlags,
+    ) -> String {
+        let context = self.contexts.entry(name.to_owned()).or_default();
+        context.endpoints = endpoints;
+        context.replicators = replicators;
+        context.tls = tls;
+        let current = self.current.get_or_insert_with(|| name.to_owned());
+        if current == name {
+            format!("saved {name}, which is in use")
+        } else {
+            format!("saved {name}; {current} stays in use, see `raftctl context use {name}`")
+        }
+    }
+}
+
 /// The addresses of a cluster, and how to connect to it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SavedClusterContext {
@@ -90,9 +112,14 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: ExplicitFlags) -> Result<Comma
         None => SavedClusters::default(),
     };
     let Some(name) = context.or(saved.current) else {
+        let mut credentials = credentials.credentials()?;
+        if replicators.is_none() {
+            // The default addresses are those of a demo, and the volume of a pod is for another cluster.
+            credentials = credentials.without_volume();
+        }
         return Ok(CommandContext {
             replicators,
-            credentials: credentials.credentials()?,
+            credentials,
             ..CommandContext::on_localhost(output)?
         });
     };
@@ -158,6 +185,15 @@ impl ClusterContextsFile {
             directory.map(|directory| directory.join("raftctl/config.json"))
         });
         file.map(Self)
+    }
+
+    /// Fails for users without a home.
+    pub(crate) fn find_for_writing() -> Result<Self, CliError> {
+        Self::find().ok_or_else(|| {
+            CliError::failed(format!(
+                "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
+            ))
+        })
     }
 
     pub(crate) fn read(&self) -> Result<SavedClusters, CliError> {

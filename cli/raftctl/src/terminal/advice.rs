@@ -1,24 +1,31 @@
 //! Advice that depends on where a cluster runs.
 
-use std::net::SocketAddr;
-
-use raftlog_health::DeploymentAdvice;
-use raftlog_net::address::raft_cluster;
+use raftlog_health::{DeploymentAdvice, NodeObservation, UnreachableReason};
+use raftlog_net::address::{is_loopback, raft_cluster};
 
 /// The advice in findings.
 pub(crate) const IN_FINDINGS: DeploymentAdvice = DeploymentAdvice {
-    when_unreachable: demo,
+    when_unreachable,
     when_operator_managed,
 };
 
-/// The hint at `raftctl demo`, as the end of a sentence. It is empty unless all endpoints are on this host, where a demo would listen.
-pub(crate) fn demo(endpoints: &[&str]) -> &'static str {
-    let is_local = |endpoint: &&str| match endpoint.parse::<SocketAddr>() {
-        Ok(address) => address.ip().is_loopback(),
-        Err(_) => endpoint.starts_with("localhost:"),
-    };
-    if endpoints.iter().all(is_local) {
+/// [`when_nothing_listens`], for nodes of which none responds.
+pub(crate) fn when_unreachable(nodes: &[NodeObservation]) -> &'static str {
+    let endpoints: Vec<&str> = nodes.iter().map(|node| node.endpoint.as_str()).collect();
+    let refusing = nodes
+        .iter()
+        .filter(|node| node.unreachable_reason() == Some(UnreachableReason::ConnectionRefused));
+    let refusing: Vec<&str> = refusing.map(|node| node.endpoint.as_str()).collect();
+    when_nothing_listens(&endpoints, &refusing)
+}
+
+/// The end of a sentence about endpoints that cannot be reached, of which some are `refusing` connections. It may be empty.
+pub(crate) fn when_nothing_listens(endpoints: &[&str], refusing: &[&str]) -> &'static str {
+    let is_other_host = |endpoint: &&str| !is_loopback(endpoint) && raft_cluster(endpoint).is_none();
+    if endpoints.iter().copied().all(is_loopback) {
         "; `raftctl demo` starts a cluster on this host"
+    } else if refusing.iter().any(is_other_host) {
+        "; a server without --tls-dir or --insecure listens only on loopback"
     } else {
         ""
     }
@@ -44,8 +51,11 @@ mod tests {
     #[test]
     fn pods_get_no_advice_for_hosts() {
         let pod = "demo-0.demo-peers.shop.svc:5001";
-        assert!(demo(&["127.0.0.1:5001", "[::1]:5002", "localhost:5003"]).contains("raftctl demo"));
-        assert_eq!((demo(&[pod]), demo(&["demo:5001"])), ("", ""));
+        let refused = |endpoints: &[&str]| when_nothing_listens(endpoints, endpoints);
+        assert!(refused(&["127.0.0.1:5001", "[::1]:5002", "localhost:5003"]).contains("raftctl demo"));
+        assert!(refused(&["node1:5001"]).contains("only on loopback"));
+        assert_eq!(refused(&[pod]), "");
+        assert_eq!(when_nothing_listens(&["demo:5001"], &[]), "");
         assert!(after_restore(pod, String::new()).contains("kubectl describe raft demo"));
         assert_eq!(after_restore("node1:5001", "by hand".into()), "by hand");
     }

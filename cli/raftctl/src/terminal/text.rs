@@ -108,13 +108,9 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
     }
 }
 
-/// A version with its commit, if that is known, as `--version` prints it.
+/// A version with its commit, as `--version` prints it.
 pub(crate) fn version(version: &str, commit: &str) -> String {
-    if commit.is_empty() {
-        version.to_owned()
-    } else {
-        format!("{version}+{commit}")
-    }
+    format!("{version}+{commit}")
 }
 
 #[cfg(test)]

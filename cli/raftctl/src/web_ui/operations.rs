@@ -30,6 +30,8 @@ const LIMITED: &str =
     "this page may read only some subjects: enter one of its prefixes in the view of events";
 /// Number of operations that the web UI lists.
 const LATEST_MAX: u64 = 8;
+/// Maximum number of bytes of each of them.
+const LISTED_BYTES_MAX: usize = 256;
 /// Time limit for a search by subject that makes no progress.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -230,7 +232,7 @@ fn listed(operation: &LoggedOperation) -> UiOperation {
         index: operation.index,
         term: operation.term,
         bytes: operation.data.len(),
-        text: text::printable(&operation.data),
+        text: text::with_lines(&operation.data, LISTED_BYTES_MAX),
         subject: operation.subject.clone(),
         time: attributes::time(operation.time_micros),
         state: String::new(),

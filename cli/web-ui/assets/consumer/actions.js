@@ -4,7 +4,7 @@ import { find, make, write } from '../dom.js';
 import { plain } from '../text.js';
 import { count, number } from '../words.js';
 import { current } from './address.js';
-import { nameOf, selected } from './queues.js';
+import { leftOut, nameOf, selected } from './queues.js';
 
 const TIMEOUT_MS = 30_000;
 
@@ -59,7 +59,7 @@ function askFor(action) {
   const { name } = current();
   asked = { action, name, queues: [], fields: () => ({}), ...ACTIONS[action](queues, name) };
   write(find('question'), `${asked.label}?`);
-  write(find('effect'), asked.effect);
+  write(find('effect'), `${asked.effect} ${asked.queues.length > 0 ? leftOut() : ''}`.trim());
   write(find('proceed'), asked.label);
   find('proceed').className = action;
   find('affected').replaceChildren(...asked.queues.map(itemOf));
@@ -84,6 +84,12 @@ async function send({ action, name, fields }) {
   throw Object.assign(new Error((await response.text()).trim()), { isRejected: response.status < 500 });
 }
 
+// It stays at the bottom of the screen until it is closed, or the lists change.
+export function showOutcome(text) {
+  write(find('outcome'), text);
+  find('result').classList.toggle('empty', text === '');
+}
+
 function setBusy(isBusy) {
   for (const id of ['proceed', 'cancel']) find(id).disabled = isBusy;
 }
@@ -95,12 +101,14 @@ async function proceed(done) {
     const outcome = action.outcome(await send(action));
     find('confirmation').close();
     done();
-    write(find('outcome'), outcome);
+    showOutcome(outcome);
   } catch (error) {
     const message = `${error.isRejected ? 'Nothing has changed' : 'It is not known whether this has taken effect'}: ${plain(error.message)}`;
-    // The key Escape may have closed the dialog.
-    write(find(find('confirmation').open ? 'action-error' : 'outcome'), message);
+    write(find('action-error'), message);
     find('action-error').hidden = false;
+    // The key Escape may have closed the dialog.
+    if (find('confirmation').open) find('action-error').scrollIntoView({ block: 'center' });
+    else showOutcome(message);
   }
   setBusy(false);
 }
@@ -117,6 +125,7 @@ export function showActions({ consumer, action_token: given }) {
 // Calls `done` after each action that has succeeded.
 export function offerActions(done) {
   for (const action of Object.keys(ACTIONS)) find(action).addEventListener('click', () => askFor(action));
+  find('dismiss').addEventListener('click', () => showOutcome(''));
   find('cancel').addEventListener('click', () => find('confirmation').close());
   find('action-form').addEventListener('submit', (event) => {
     event.preventDefault();

@@ -1,6 +1,6 @@
 // Counts all queues of the selected state and prefix by their errors, and shows the largest groups.
 
-import { find, make, write } from '../dom.js';
+import { arrange, find, make, renew, write } from '../dom.js';
 import { ask, query } from '../requests.js';
 import { plain, userText } from '../text.js';
 import { clock, count, number } from '../words.js';
@@ -10,12 +10,24 @@ const SHOWN_MAX = 50;
 // Beyond this many groups, the smallest are forgotten after each step.
 const KEPT_MAX = 20_000;
 
+// The element of each group that is shown, by its pattern.
+let items = new Map();
+// All groups and the number of their queues; null until the count is complete.
+let counted = null;
+
+// The link stays, and with it the focus.
 function itemOf({ pattern, common_error: commonError, queues }) {
-  const item = make('li');
-  const link = item.appendChild(make('a'));
+  const item = items.get(pattern) ?? make('li');
+  const link = item.firstChild ?? item.appendChild(make('a'));
   link.dataset.pattern = pattern;
-  link.append(make('strong', '', number(queues)), userText(commonError || pattern));
+  renew(link, [make('strong', '', number(queues)), userText(commonError || pattern)]);
   return item;
+}
+
+// The number of queues that match all filters, on all pages; undefined if it is not known.
+export function matching() {
+  const { error } = current();
+  return error ? counted?.groups.find((group) => group.pattern === error)?.queues : counted?.total;
 }
 
 // Marks the group that the address selects. Its link ends the filter.
@@ -32,7 +44,8 @@ export function showFilter() {
 }
 
 function show(groups, note) {
-  find('errors').replaceChildren(...groups.slice(0, SHOWN_MAX).map(itemOf));
+  items = new Map(groups.slice(0, SHOWN_MAX).map((group) => [group.pattern, itemOf(group)]));
+  arrange(find('errors'), [...items.values()]);
   write(find('errors-note'), note);
   showFilter();
 }
@@ -51,7 +64,10 @@ function merged(groups, added) {
 
 const sum = (groups) => groups.reduce((total, group) => total + group.queues, 0);
 
-export const clear = () => show([], 'Counting…');
+export function clear() {
+  counted = null;
+  show([], 'Counting…');
+}
 
 // Shows the groups after each step, if `mayShow()`.
 export async function load(signal, mayShow) {
@@ -66,9 +82,11 @@ export async function load(signal, mayShow) {
       groups = merged(groups, step.groups);
       after = step.next;
       const others = total - sum(groups.slice(0, SHOWN_MAX));
-      const counted = `${count(total, `${state} queue`.trim())}${prefix ? ' with this prefix' : ''}`;
+      const found = `${count(total, `${state} queue`.trim())}${prefix ? ' with this prefix' : ''}`;
       const rest = others > 0 ? ` Rarer errors, of ${count(others, 'queue')}, are not listed.` : '';
-      if (mayShow()) show(groups, after === null ? `${counted}, as of ${clock()}.${rest}` : `Counting… ${counted} so far`);
+      if (!mayShow()) continue;
+      if (after === null) counted = { groups, total };
+      show(groups, after === null ? `${found}, as of ${clock()}.${rest}` : `Counting… ${found} so far`);
     } while (after !== null);
   } catch (error) {
     if (!signal.aborted) show([], `The errors were not counted: ${plain(error.message)}`);

@@ -1,11 +1,13 @@
-// The page of a consumer. Its status is live. Its lists follow only while that is cheap for the leader, and moves nothing that is in use.
+// The page of a consumer. Its status is live, and its lists follow while they can.
 
 import { find, write } from '../dom.js';
+import { continueAfter, makeOneStop } from '../navigation.js';
 import { ask, poll, query } from '../requests.js';
 import { plain } from '../text.js';
-import { offerActions, showActions } from './actions.js';
+import { offerActions, showActions, showOutcome } from './actions.js';
 import { addressWith, current } from './address.js';
 import * as errors from './errors.js';
+import { isFollowing, setOpenQueues } from './following.js';
 import { showLag } from './lag.js';
 import * as queues from './queues.js';
 import { openQueues, showStates, showStatus } from './status.js';
@@ -13,8 +15,6 @@ import { openQueues, showStates, showStatus } from './status.js';
 const INTERVAL_MS = 2_000;
 // The page waits this long for the next letter of a prefix.
 const TYPING_MS = 300;
-// With more open queues, the lists are read again only on request.
-const FOLLOWED_MAX = 5_000;
 
 const { name } = current();
 // The search that runs for each list.
@@ -25,50 +25,56 @@ let counted = null;
 let typing = null;
 let stopPolling = () => {};
 
-const isIdle = () => queues.selected().length === 0 && getSelection().isCollapsed
-  && !document.querySelector('dialog[open], :is(#queues, #errors):is(:hover, :focus-within)');
-
+// Returns false if another search has replaced it.
 async function search(list, mayShow) {
   const own = new AbortController();
   searches.get(list)?.abort();
   searches.set(list, own);
   await list.load(own.signal, mayShow);
-  if (!own.signal.aborted) searches.delete(list);
+  if (own.signal.aborted) return false;
+  searches.delete(list);
+  // The note on a selection needs both lists.
+  queues.showSelection();
+  return true;
 }
 
 function restart(list) {
   list.clear();
-  search(list, () => true);
+  return search(list, () => true);
 }
 
-function showLists() {
+// Returns true once the queues are shown.
+async function showLists() {
   clearTimeout(typing);
-  if (consumer === null) return;
+  if (consumer === null) return false;
   const { state, prefix, limit } = current();
   if (find('prefix').value !== prefix) find('prefix').value = prefix;
   find('size').value = limit;
-  write(find('outcome'), '');
+  showOutcome('');
   showStates(consumer);
-  restart(queues);
+  const listed = restart(queues);
   const filter = query({ state, prefix });
   if (counted !== filter) restart(errors);
   counted = filter;
   errors.showFilter();
+  return listed;
 }
 
 function answered(status) {
   const isFirst = consumer === null;
   consumer = status.consumer;
   find('notice').hidden = true;
-  Object.assign(find('content'), { hidden: false, className: '' });
+  find('content').hidden = false;
+  document.body.classList.remove('outdated');
+  setOpenQueues(openQueues(consumer));
   showStatus(status);
   showLag(status);
   showActions(status);
   if (isFirst) {
     showLists();
-  } else if (openQueues(consumer) <= FOLLOWED_MAX && searches.size === 0 && isIdle()) {
-    search(queues, isIdle);
-    search(errors, isIdle);
+  } else if (searches.size === 0 && isFollowing()) {
+    search(queues, isFollowing);
+    search(errors, isFollowing);
   }
 }
 
@@ -78,7 +84,8 @@ function failed(error) {
   write(find('health'), error.state);
   find('health').className = 'bad';
   find('notice').hidden = false;
-  find('content').className = 'outdated';
+  document.body.classList.add('outdated');
+  setOpenQueues(null);
   // The permission may have been withdrawn.
   if (error.isForbidden) find('content').hidden = true;
 }
@@ -92,16 +99,16 @@ function refresh() {
 
 function go(address) {
   if (new URL(address, location).href !== location.href) history.pushState(null, '', address);
-  showLists();
+  return showLists();
 }
 
-document.addEventListener('click', (event) => {
+document.addEventListener('click', async (event) => {
   const link = event.target.closest('main a');
   if (link?.pathname !== '/consumer' || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
   event.preventDefault();
-  go(link.href);
-  // The link may be gone, and the keyboard continues at what it has opened.
-  find('queues-title').focus();
+  const listed = go(link.href);
+  continueAfter(link, find('queues-title'));
+  if (link === find('select-more') && await listed) queues.selectAll(true);
 });
 find('prefix').addEventListener('input', () => {
   clearTimeout(typing);
@@ -111,8 +118,9 @@ find('size').addEventListener('change', () => go(addressWith({ limit: find('size
 find('refresh').addEventListener('click', refresh);
 addEventListener('popstate', showLists);
 offerActions(refresh);
+makeOneStop(find('errors'));
 write(find('name'), plain(name));
 document.title = `${plain(name)} · Consumer`;
 refresh();
 // The status reports a server that does not answer.
-ask('/cluster', 'json').then((cluster) => write(find('cluster-name'), `in cluster ${cluster.name ?? cluster.id ?? '?'}`), () => {});
+ask('/cluster', 'json').then((cluster) => write(find('cluster-name'), `in cluster ${plain(cluster.name ?? cluster.id ?? '?')}`), () => {});

@@ -1,15 +1,20 @@
 // Shows a page of the open queues, the oldest first, and lets the user select among them.
 
-import { find, make, write } from '../dom.js';
+import { arrange, find, make, renew, write } from '../dom.js';
+import { offerPage } from '../navigation.js';
 import { ask, query } from '../requests.js';
 import { moment, plain, userText } from '../text.js';
 import { clock, count, number } from '../words.js';
 import { addressWith, current } from './address.js';
+import { matching } from './errors.js';
 
 const PAGE_DEFAULT = 100;
+const PAGE_MAX = 1_000;
 
 // Each queue that is shown, with its checkbox.
 let rows = [];
+// Further pages have queues that match.
+let hasOthers = false;
 
 export const selected = () => rows.filter(({ box }) => box.checked).map(({ queue }) => queue);
 
@@ -24,41 +29,69 @@ function element(tag, className, ...content) {
 const linkToEvents = (parameters, content) => Object.assign(element('a', '', content), { href: `/events${query(parameters)}` });
 const timeNote = (label, micros) => (micros ? element('small', '', label, moment(new Date(micros / 1000).toISOString())) : '');
 
-function rowOf(queue) {
+// The row of a queue that was shown before stays, and with it the focus.
+function rowOf(queue, before) {
   const { subject, index, state, worker, postponements } = queue;
-  const box = Object.assign(make('input'), { type: 'checkbox', ariaLabel: `Select ${plain(subject)}` });
+  const box = before?.box ?? Object.assign(make('input'), { type: 'checkbox', ariaLabel: `Select ${plain(subject)}` });
   const notes = [
     worker && element('small', '', 'by ', userText(worker)),
     timeNote('since ', queue.leased_since_micros),
     timeNote('next attempt ', queue.next_attempt_micros),
   ];
   const cells = [
-    element('td', 'action', box),
+    box.parentElement ?? element('td', 'action', box),
     element('td', 'subject', subject ? linkToEvents({ subject }, nameOf(queue)) : nameOf(queue)),
     element('td', '', linkToEvents({ subject, to: index }, `#${index}`)),
     element('td', 'state', make('span', state, state), ...notes),
     element('td', 'attempts', number(queue.attempts), postponements ? make('small', '', count(postponements, 'postponement')) : ''),
     element('td', 'error', userText(queue.error)),
   ];
-  return { queue, box, row: element('tr', '', ...cells) };
+  const row = before?.row ?? make('tr');
+  renew(row, cells);
+  return { queue, box, row };
 }
 
-function showSelection() {
+// A sentence about the queues that a selection of the whole page leaves out; empty if there are none, or if it is another selection.
+export function leftOut() {
   const { length } = selected();
+  if (!hasOthers || length === 0 || length < rows.length) return '';
+  const others = matching() > length ? `${number(matching() - length)} more of the ${number(matching())} that match` : 'More that match';
+  return `Only the ${count(length, 'queue')} on this page ${length === 1 ? 'is' : 'are'} selected. ${others} are on other pages.`;
+}
+
+function showLeftOut() {
+  find('left-out').hidden = leftOut() === '';
+  write(find('left-out-note'), leftOut());
+  const label = matching() <= PAGE_MAX ? `Select all ${number(matching())}` : `Select the oldest ${number(PAGE_MAX)}`;
+  write(find('select-more'), label);
+  Object.assign(find('select-more'), { hidden: rows.length >= PAGE_MAX, href: addressWith({ limit: PAGE_MAX }) });
+}
+
+export function showSelection() {
+  const { length } = selected();
+  showLeftOut();
   find('all').checked = length > 0 && length === rows.length;
   find('all').indeterminate = length > 0 && length < rows.length;
   for (const [id, label] of [['retry', 'Retry'], ['drop', 'Drop']]) {
     find(id).disabled = length === 0;
     write(find(id), length === 0 ? `${label}…` : `${label} ${number(length)}…`);
   }
+  find('queues').dispatchEvent(new Event('queueselection'));
+}
+
+export function selectAll(isSelected) {
+  for (const { box } of rows) box.checked = isSelected;
+  showSelection();
 }
 
 function show(queues, next, note) {
-  rows = queues.map(rowOf);
-  find('queues').replaceChildren(...rows.map(({ row }) => row));
+  const before = new Map(rows.map((row) => [row.queue.subject, row]));
+  rows = queues.map((queue) => rowOf(queue, before.get(queue.subject)));
+  hasOthers = next !== null || current().after !== '';
+  arrange(find('queues'), rows.map(({ row }) => row));
   find('table').hidden = rows.length === 0;
-  Object.assign(find('first'), { hidden: !current().after, href: addressWith({}) });
-  Object.assign(find('next'), { hidden: next === null, href: addressWith({ after: next }) });
+  offerPage('first', current().after && addressWith({}));
+  offerPage('next', next !== null && addressWith({ after: next }));
   write(find('queues-note'), note);
   showSelection();
 }
@@ -92,7 +125,4 @@ export async function load(signal, mayShow) {
 }
 
 find('queues').addEventListener('change', showSelection);
-find('all').addEventListener('change', () => {
-  for (const { box } of rows) box.checked = find('all').checked;
-  showSelection();
-});
+find('all').addEventListener('change', () => selectAll(find('all').checked));

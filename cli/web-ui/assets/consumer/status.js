@@ -1,6 +1,6 @@
 // Shows the settings of the consumer, its limits, and the number of its queues in each state.
 
-import { arrange, find, make, write } from '../dom.js';
+import { find, make, renew, write } from '../dom.js';
 import { showFindings } from '../findings.js';
 import { userText } from '../text.js';
 import { count, number } from '../words.js';
@@ -35,14 +35,12 @@ function factsOf({ consumer, last_pull: lastPull }) {
 }
 
 function showFacts(status) {
-  const list = find('facts');
   const items = factsOf(status).flatMap(([name, value]) => {
     const description = make('dd');
     description.append(userText(value));
     return [make('dt', '', name), description];
   });
-  // Elements that stay keep a selection.
-  arrange(list, items.map((item, position) => (item.isEqualNode(list.children[position] ?? null) ? list.children[position] : item)));
+  renew(find('facts'), items);
 }
 
 export function showStates(consumer) {

@@ -1,9 +1,11 @@
 // The address of the page says all that it shows, so it can be shared, reloaded and left with the button Back:
-// `prefix` and `after` select the subjects; `subject` or else `prefix` the events; `from` or `to` a page of them that is not live.
+// `prefix` and `after` select the subjects; `subject` or else `prefix` the events; `from` or `to` a page of them other than the newest.
+// A page with `from` has the oldest first, and any other the newest, unless `order` is `newest` or `oldest`.
 
+import { offerPage } from '../navigation.js';
 import { query } from '../requests.js';
 
-const NAMES = ['prefix', 'after', 'subject', 'from', 'to'];
+const NAMES = ['prefix', 'after', 'subject', 'from', 'to', 'order'];
 
 // The prefixes of a text that end with a slash, without the text itself. The shortest is the first.
 export const parents = (text) => [...text.slice(0, -1).matchAll(/\//g)].map(({ index }) => text.slice(0, index + 1));
@@ -16,16 +18,17 @@ export function current() {
   return view;
 }
 
-export function addressOf({ prefix = '', after = '', subject = '', from = '', to = '' }) {
+const usualOrder = (from) => (from ? 'oldest' : 'newest');
+
+export const orderOf = ({ from, order }) => (['oldest', 'newest'].includes(order) ? order : usualOrder(from));
+
+export function addressOf({ prefix = '', after = '', subject = '', from = '', to = '', order = '' }) {
   const implied = parents(subject).at(-1) ?? '';
-  const address = `/events${query({ prefix: prefix === implied ? '' : prefix, after, subject, from, to })}`;
+  const address = `/events${query({ prefix: prefix === implied ? '' : prefix, after, subject, from, to, order: order === usualOrder(from) ? '' : order })}`;
   return prefix === '' && implied !== '' ? `${address}&prefix=` : address;
 }
 
 export const addressOfSubject = (subject) => `/events${query({ subject })}`;
 
-// Shows a link to a view, or hides the link if there is none.
-export function offer(link, view) {
-  link.hidden = !view;
-  if (view) link.href = addressOf(view);
-}
+// Shows the links to a view, or hides them if there is none.
+export const offer = (name, view) => offerPage(name, view && addressOf(view));

@@ -1,10 +1,10 @@
-// Shows a page of events, the newest first. The page with the newest follows the log.
+// Shows a page of events, the newest or the oldest first. The page with the newest follows the log.
 //
 // The list never has a gap, and never more than one page: if more events arrive than fit, the newest replace the list.
 
 import { arrange, find, write } from '../dom.js';
 import { number } from '../words.js';
-import { offer } from './address.js';
+import { offer, orderOf } from './address.js';
 import { eventItem } from './event.js';
 import { poll, query } from '../requests.js';
 import { plain } from '../text.js';
@@ -29,6 +29,8 @@ let stop = () => {};
 
 const keyOf = (event) => `${event.index} ${event.time}`;
 const isLive = () => !view.from && !view.to;
+// The last page from an index on follows the log until it is full.
+const isFollowing = () => isLive() || (!view.to && page?.has_more === false);
 export const isPaused = () => find('pause').ariaPressed === 'true';
 
 function setPaused(isOn) {
@@ -38,19 +40,20 @@ function setPaused(isOn) {
 function state() {
   if (failure !== null) return [failure.state, 'bad'];
   if (page === null) return ['Loading…', ''];
-  if (!isLive()) return ['Earlier events', ''];
-  if (isPaused()) return ['Paused', ''];
+  if (!isFollowing()) return ['Earlier events', ''];
+  if (isPaused()) return ['Paused', 'paused'];
   return page.is_stale ? ['No leader', 'bad'] : ['● Live', 'live'];
 }
 
 function showPages({ events, has_more: hasMore, kept_from: keptFrom }) {
-  const at = (position) => ({ ...view, from: '', to: '', ...position });
+  const order = orderOf(view);
+  const at = (position) => ({ ...view, from: '', to: '', order, ...position });
   const hasOlder = events.length > 0 && (view.from ? Number(view.from) > 1 && keptFrom === null && events.at(-1).index > 1 : hasMore);
   const hasNewer = events.length > 0 && (view.from ? hasMore : !isLive());
-  offer(find('newest'), !isLive() && at({}));
-  offer(find('newer'), hasNewer && at({ from: events[0].index + 1 }));
-  offer(find('older'), hasOlder && at({ to: events.at(-1).index - 1 }));
-  offer(find('oldest'), hasOlder && at({ from: 1 }));
+  offer('newest', (!isLive() || order === 'oldest') && at({ order: 'newest' }));
+  offer('newer', hasNewer && at({ from: events[0].index + 1 }));
+  offer('older', hasOlder && at({ to: events.at(-1).index - 1 }));
+  offer('oldest', (hasOlder || (events.length > 1 && order === 'newest')) && at({ from: 1, order: 'oldest' }));
 }
 
 function itemOf(event) {
@@ -61,12 +64,15 @@ function itemOf(event) {
 function show() {
   const shown = page ?? { events: [], has_more: false, kept_from: null, expired_through: null, is_stale: false };
   items = new Map(shown.events.map((event) => [keyOf(event), itemOf(event)]));
-  arrange(find('list'), [...items.values()].map(({ item }) => item));
+  const elements = [...items.values()].map(({ item }) => item);
+  const isOldestFirst = orderOf(view) === 'oldest';
+  arrange(find('list'), isOldestFirst ? elements.reverse() : elements);
+  find('history').classList.toggle('oldest-first', isOldestFirst);
   showPages(shown);
   const [text, className] = state();
   write(find('state'), text);
   find('state').className = className;
-  find('pause').hidden = !isLive();
+  find('pause').hidden = !isFollowing();
   find('problem').hidden = failure === null;
   write(find('advice'), failure?.advice ?? '');
   write(find('reason'), plain(failure?.message ?? ''));
@@ -113,8 +119,8 @@ function answered(answer) {
 
 function failed(error) {
   failure = error;
-  // The next answer may be that of another cluster.
-  next = null;
+  // The next answer may be that of another cluster. A late one is still that to the present request.
+  if (!error.isLate) next = null;
   // The permission may have been withdrawn.
   if (error.isForbidden) page = null;
   show();
@@ -127,7 +133,7 @@ function path() {
 
 export function reload() {
   stop();
-  stop = poll({ path, intervalMs: INTERVAL_MS, isWanted: () => !isPaused() && (isLive() || page.is_stale), answered, failed });
+  stop = poll({ path, intervalMs: INTERVAL_MS, isWanted: () => !isPaused() && (isFollowing() || page.is_stale), answered, failed });
 }
 
 export function showHistory(selected) {

@@ -3,6 +3,7 @@
 import { find, make, write } from '../dom.js';
 import { addressOf, current, parents } from './address.js';
 import * as events from './history.js';
+import { continueAfter, makeOneStop } from '../navigation.js';
 import * as progress from './progress.js';
 import { ask } from '../requests.js';
 import * as schedules from './schedules.js';
@@ -55,8 +56,7 @@ document.addEventListener('click', (event) => {
   event.preventDefault();
   const staysInList = link.closest('#browser') !== null && !link.matches('#subjects a:not(.group)');
   go(link.href);
-  // The link may be gone, and the keyboard continues at what it has opened.
-  find(staysInList ? 'subjects-title' : 'history-title').focus({ preventScroll: true });
+  continueAfter(link, find(staysInList ? 'subjects-title' : 'history-title'), { preventScroll: true });
   scrollTo(0, 0);
 });
 find('prefix').addEventListener('input', () => {
@@ -74,6 +74,7 @@ find('retry').addEventListener('click', () => {
   subjects.reload();
 });
 addEventListener('popstate', show);
+makeOneStop(find('subjects'));
 show();
 // The history reports a server that does not answer.
-ask('/cluster', 'json').then(({ name, id }) => write(find('name'), name ?? (id === null ? 'Raft cluster' : `Cluster ${id}`)), () => {});
+ask('/cluster', 'json').then(({ name, id }) => write(find('name'), plain(name ?? (id === null ? 'Raft cluster' : `Cluster ${id}`))), () => {});

@@ -1,9 +1,9 @@
 // Shows how far each consumer is with the selected subject, and what holds it up.
 
-import { arrange, find, make, write } from '../dom.js';
+import { arrange, find, make, renew, write } from '../dom.js';
 import { isPaused } from './history.js';
 import { addressOfConsumer, poll, query } from '../requests.js';
-import { plain, userText } from '../text.js';
+import { plain, userText, withCommands } from '../text.js';
 
 // Each request is a call to the leader.
 const INTERVAL_MS = 2_000;
@@ -12,9 +12,6 @@ let subject = '';
 // The element of each consumer, by its name.
 let items = new Map();
 let stop = () => {};
-
-// Commands are between backticks.
-const withCommands = (text) => text.split('`').map((part, position) => (position % 2 === 1 ? make('code', '', part) : part));
 
 function line(className, ...content) {
   const paragraph = make('p', className);
@@ -37,8 +34,7 @@ function itemOf(consumer) {
   item.classList.toggle('held-up', consumer.is_held_up);
   item.classList.toggle('done', consumer.state === 'done');
   // A line that has not changed stays, so that a command can be selected while a time next to it counts on.
-  const stayingOrNew = (fresh, position) => (fresh.isEqualNode(item.children[position] ?? null) ? item.children[position] : fresh);
-  arrange(item, linesOf(consumer).map(stayingOrNew));
+  renew(item, linesOf(consumer));
   return item;
 }
 

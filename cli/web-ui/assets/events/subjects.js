@@ -23,14 +23,16 @@ function note() {
   if (failure !== null) return failure.isForbidden ? 'This page may not list these subjects.' : `Subjects cannot be listed: ${plain(failure.message)}`;
   if (page === null) return 'Loading…';
   const dropped = keptFrom === null ? '' : `Subjects without events from index ${number(keptFrom)} on are missing, because earlier events were dropped.`;
+  if (page.may_lack_scheduled) return `Subjects that have only schedules may be missing: type more of the subject. ${dropped}`;
   if (page.entries.length > 0 || page.next !== null) return dropped;
   if (view.after) return `No further subjects. ${dropped}`;
   return `${view.prefix ? 'No subject begins with this text.' : 'No event has a subject yet.'} ${dropped}`;
 }
 
-function newLink({ prefix, subject }) {
+function newLink({ prefix, subject, scheduled }) {
   const link = make('li').appendChild(make('a', prefix === undefined ? '' : 'group'));
-  link.append(userText(prefix ?? subject), make('span', 'quiet', prefix === undefined ? '' : 'subjects ›'));
+  const kind = scheduled === undefined ? '' : 'only scheduled';
+  link.append(userText(prefix ?? subject ?? scheduled), make('span', 'quiet', prefix === undefined ? kind : 'subjects ›'));
   return link;
 }
 
@@ -38,8 +40,8 @@ function show() {
   const before = links;
   links = new Map();
   for (const entry of page?.entries ?? []) {
-    const { prefix, subject, time } = entry;
-    const key = JSON.stringify([prefix, subject]);
+    const { prefix, scheduled, subject = scheduled, time } = entry;
+    const key = JSON.stringify([prefix, subject, scheduled]);
     const link = before.get(key) ?? newLink(entry);
     link.href = addressOf(subject === undefined ? { prefix } : { prefix: view.prefix, after: view.after, subject });
     link.ariaCurrent = String(subject === view.subject);
@@ -48,8 +50,8 @@ function show() {
   }
   arrange(find('subjects'), [...links.values()].map((link) => link.parentElement));
   write(find('subjects-note'), note());
-  offer(find('first'), view.after && { ...view, after: '' });
-  offer(find('next'), page?.next && { ...view, after: page.next });
+  offer('first', view.after && { ...view, after: '' });
+  offer('next', page?.next && { ...view, after: page.next });
 }
 
 function answered(answer) {
@@ -62,8 +64,9 @@ function answered(answer) {
 }
 
 function failed(error) {
-  // The next answer may be that of another cluster.
-  [failure, keptFrom] = [error, null];
+  failure = error;
+  // The next answer may be that of another cluster. A late one is still that to the present request.
+  if (!error.isLate) keptFrom = null;
   // The permission may have been withdrawn.
   if (error.isForbidden) page = null;
   show();

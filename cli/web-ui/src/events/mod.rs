@@ -50,6 +50,8 @@ pub struct UiSubjectPage {
     pub next: Option<String>,
     /// The first index that is kept, if the list lacks subjects because earlier events were dropped.
     pub kept_from: Option<u64>,
+    /// The page may lack subjects that have only schedules, because too many schedules had to be searched.
+    pub may_lack_scheduled: bool,
 }
 
 /// A row of the list of subjects.
@@ -67,6 +69,11 @@ pub enum UiSubjectRow {
         subject: String,
         /// The time of its latest event, in RFC 3339.
         time: Option<String>,
+    },
+    /// A subject that has no event, but a pending schedule.
+    Scheduled {
+        /// Its name.
+        scheduled: String,
     },
 }
 

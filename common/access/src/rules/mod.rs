@@ -1,10 +1,11 @@
 //! The access file: which identities have which permissions.
 
 mod granted;
+mod principal;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use crate::identity::CallerIdentity;
 use crate::table::LimitedClientAccess;
 pub(crate) use granted::GrantedPermissions;
 use granted::{LIMITABLE, PrefixesByPermission};
+use principal::{AccessPrincipal, PrincipalFields};
 
 /// Maximum number of rules in a file.
 const RULES_MAX: usize = 1_000;
@@ -86,6 +88,9 @@ pub(crate) struct AccessFile {
     anonymous: Option<Vec<Permission>>,
     #[serde(default, deserialize_with = "present")]
     rules: Option<Vec<AccessFileRule>>,
+    /// Clients that have no permission, whatever rules match them.
+    #[serde(default)]
+    revoked: Option<Vec<PrincipalFields>>,
     /// Accept tokens of Kubernetes service accounts.
     #[serde(default)]
     pub(crate) tokens: Option<TokenSettings>,
@@ -106,6 +111,14 @@ pub(crate) struct TokenSettings {
     pub(crate) audience: String,
 }
 
+impl TokenSettings {
+    /// The ServiceAccount that the operator gives the web UI of the cluster.
+    fn console_account(&self) -> Option<String> {
+        let cluster = self.audience.strip_prefix("raftlog.io/")?;
+        Some(format!("{cluster}-console"))
+    }
+}
+
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "struct Rule")]
 struct AccessFileRule {
@@ -115,90 +128,6 @@ struct AccessFileRule {
     keys: Option<Vec<String>>,
     #[serde(default, deserialize_with = "present")]
     prefixes: Option<Vec<String>>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct PrincipalFields {
-    #[serde(default)]
-    service_account: Option<String>,
-    #[serde(default)]
-    common_name: Option<String>,
-    #[serde(default)]
-    dns_name: Option<String>,
-    #[serde(default)]
-    uri: Option<String>,
-}
-
-/// A name by which a rule selects identities.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum AccessPrincipal {
-    ServiceAccount(String),
-    CommonName(String),
-    DnsName(String),
-    Uri(String),
-}
-
-impl AccessPrincipal {
-    fn of(fields: PrincipalFields) -> Option<Self> {
-        let PrincipalFields {
-            service_account,
-            common_name,
-            dns_name,
-            uri,
-        } = fields;
-        let mut given = [
-            service_account.map(Self::ServiceAccount),
-            common_name.map(Self::CommonName),
-            dns_name.map(Self::DnsName),
-            uri.map(Self::Uri),
-        ]
-        .into_iter()
-        .flatten();
-        given.next().filter(|_| given.next().is_none())
-    }
-
-    /// A name of a certificate, in the form of a submitter.
-    fn as_certificate_name(&self) -> Option<String> {
-        match self {
-            Self::ServiceAccount(_) => None,
-            Self::CommonName(name) => Some(format!("cn:{name}")),
-            Self::DnsName(name) => Some(format!("dns:{name}")),
-            Self::Uri(name) => Some(format!("uri:{name}")),
-        }
-    }
-
-    fn names(identity: &CallerIdentity) -> Vec<Self> {
-        match identity {
-            CallerIdentity::Anonymous | CallerIdentity::Member => Vec::new(),
-            CallerIdentity::ServiceAccount(name) => vec![Self::ServiceAccount(name.clone())],
-            CallerIdentity::Certificate {
-                common_name,
-                dns_names,
-                uris,
-            } => {
-                let common_name = common_name.iter().cloned().map(Self::CommonName);
-                let dns_names = dns_names.iter().cloned().map(Self::DnsName);
-                common_name
-                    .chain(uris.iter().cloned().map(Self::Uri))
-                    .chain(dns_names)
-                    .collect()
-            }
-        }
-    }
-}
-
-/// Writes the principal as the access file does.
-impl fmt::Display for AccessPrincipal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (field, value) = match self {
-            Self::ServiceAccount(value) => ("serviceAccount", value),
-            Self::CommonName(value) => ("commonName", value),
-            Self::DnsName(value) => ("dnsName", value),
-            Self::Uri(value) => ("uri", value),
-        };
-        write!(formatter, "{{{field}: {}}}", YamlScalar(value))
-    }
 }
 
 /// Displays a string as a YAML scalar: in quotes, unless it is plain.
@@ -223,14 +152,19 @@ pub struct AccessRules {
     principals: HashMap<AccessPrincipal, PermissionSet>,
     /// The permissions that rules with prefixes grant, with those prefixes.
     limited: HashMap<AccessPrincipal, Arc<PrefixesByPermission>>,
+    revoked: HashSet<AccessPrincipal>,
+    /// Every client with a certificate may do everything: see [`AccessRules::for_certificates`].
+    are_for_certificates: bool,
+    /// See [`TokenSettings::console_account`].
+    console: Option<String>,
 }
 
-/// A call that the rules do not allow. The text says which rule would allow it.
+/// A call that the rules do not allow.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AccessRejection {
-    /// The client has to show an identity.
-    Unauthenticated(String),
-    /// The client has no such permission.
+    /// The client has to show an identity, because anonymous clients lack this permission.
+    Unauthenticated(Permission),
+    /// The client has no such permission. The text says which rule would allow the call.
     Forbidden(String),
 }
 
@@ -244,7 +178,7 @@ pub enum AccessFileError {
     #[error("{0}")]
     Syntax(String),
     /// The file is empty, perhaps because it is being written.
-    #[error("it is empty: write {{}} to allow everything to everyone")]
+    #[error("it is empty: write its rules, or {{}} for a file without any")]
     Empty,
     /// The file has this many rules, which exceeds the limit.
     #[error("it has {0} rules; the maximum is {RULES_MAX}")]
@@ -265,11 +199,21 @@ pub enum AccessFileError {
     )]
     NotLimitable(usize, Permission),
     /// A rule has no name, or several.
-    #[error("rule {0}: who has to contain exactly one of serviceAccount, commonName, dnsName and uri")]
+    #[error(
+        "rule {0}: who has to contain exactly one of serviceAccount, commonName, dnsName, uri and organization"
+    )]
     Who(usize),
     /// A rule has this invalid name of a ServiceAccount.
-    #[error("rule {0}: serviceAccount {1:?} is not NAMESPACE/NAME")]
+    #[error("rule {0}: serviceAccount {1:?} is not NAMESPACE/NAME or NAMESPACE/*")]
     ServiceAccount(usize, String),
+    /// An item of `revoked` has no name, several, or that of a group.
+    #[error(
+        "item {0} of revoked has to name one client, by exactly one of commonName, dnsName, uri and serviceAccount: NAMESPACE/NAME"
+    )]
+    Revoked(usize),
+    /// The file revokes clients, but has no rules.
+    #[error("it has revoked, but no rules: add rules for the clients that stay")]
+    RevokedWithoutRules,
 }
 
 impl AccessFile {
@@ -288,8 +232,12 @@ impl AccessFile {
 
     /// The rules; `None` if the file has none, so that every client may do everything.
     pub(crate) fn rules(&self) -> Result<Option<AccessRules>, AccessFileError> {
+        let revoked = self.revoked_clients()?;
         if self.anonymous.is_none() && self.rules.is_none() {
-            return Ok(None);
+            return revoked
+                .is_empty()
+                .then_some(None)
+                .ok_or(AccessFileError::RevokedWithoutRules);
         }
         let given = self.rules.as_deref().unwrap_or_default();
         if given.len() > RULES_MAX {
@@ -302,7 +250,7 @@ impl AccessFile {
                 return Err(AccessFileError::Keys(number));
             }
             let principal = AccessPrincipal::of(rule.who.clone()).ok_or(AccessFileError::Who(number))?;
-            if let AccessPrincipal::ServiceAccount(name) = &principal
+            if let Some(name) = &rule.who.service_account
                 && !is_service_account(name)
             {
                 return Err(AccessFileError::ServiceAccount(number, name.clone()));
@@ -330,13 +278,34 @@ impl AccessFile {
             anonymous: PermissionSet::of(self.anonymous.as_deref().unwrap_or_default()),
             principals,
             limited: limited.collect(),
+            revoked,
+            are_for_certificates: false,
+            console: self.tokens.as_ref().and_then(TokenSettings::console_account),
         }))
+    }
+
+    fn revoked_clients(&self) -> Result<HashSet<AccessPrincipal>, AccessFileError> {
+        let client = |(number, fields): (usize, &PrincipalFields)| {
+            let is_valid = fields.service_account.as_deref().is_none_or(is_service_account);
+            let client = AccessPrincipal::of(fields.clone()).filter(|name| is_valid && !name.is_group());
+            client.ok_or(AccessFileError::Revoked(number))
+        };
+        (1..).zip(self.revoked.iter().flatten()).map(client).collect()
     }
 
     /// Warnings about rules that allow more or less than they seem to. There is at most one line of each kind for a rule.
     pub(crate) fn warnings(&self, rules: &AccessRules) -> Vec<String> {
         let mut warnings = Vec::new();
         for (number, rule) in (1..).zip(self.rules.iter().flatten()) {
+            let who = AccessPrincipal::of(rule.who.clone());
+            if let Some(AccessPrincipal::ServiceAccount(name) | AccessPrincipal::Namespace(name)) = &who
+                && name.contains('*')
+            {
+                warnings.push(format!(
+                    "Access rule {number} matches no ServiceAccount, because * is a wildcard only as NAMESPACE/*: name a namespace or an \
+                     account"
+                ));
+            }
             let Some(prefixes) = &rule.prefixes else { continue };
             if let Some(open) = prefixes.iter().find(|it| it.ends_with(char::is_alphanumeric)) {
                 warnings.push(format!(
@@ -352,10 +321,14 @@ impl AccessFile {
                     YamlScalar(wild)
                 ));
             }
-            let own = AccessPrincipal::of(rule.who.clone()).and_then(|name| rules.principals.get(&name));
-            let is_unlimited =
-                |it: &&Permission| rules.allow_anonymous(**it) || own.is_some_and(|own| own.include(**it));
-            if let Some(permission) = rule.may.iter().find(is_unlimited) {
+            let names = match who {
+                Some(AccessPrincipal::ServiceAccount(name)) => {
+                    rules.principals_of(&CallerIdentity::ServiceAccount(name))
+                }
+                other => Vec::from_iter(other),
+            };
+            let unlimited = rules.of_names(&names);
+            if let Some(permission) = rule.may.iter().find(|it| unlimited.include(**it)) {
                 warnings.push(format!(
                     "Access rule {number} does not limit the permission {permission}, because anonymous or another rule gives it for all \
                      subjects: remove it there"
@@ -380,6 +353,38 @@ fn is_service_account(name: &str) -> bool {
 }
 
 impl AccessRules {
+    /// The rules in the text of an access file, if it has any.
+    ///
+    /// # Errors
+    /// If a server would refuse the file.
+    pub fn parse(text: &str) -> Result<Option<Self>, AccessFileError> {
+        AccessFile::parse(text)?.rules()
+    }
+
+    /// Whether the client is revoked.
+    pub fn is_revoked(&self, identity: &CallerIdentity) -> bool {
+        self.revoked_name(identity).is_some()
+    }
+
+    /// Whether a rule names the client, or one of its groups.
+    pub fn have_rule_for(&self, identity: &CallerIdentity) -> bool {
+        let has_rule =
+            |name: &AccessPrincipal| self.principals.contains_key(name) || self.limited.contains_key(name);
+        self.principals_of(identity).iter().any(has_rule)
+    }
+
+    /// The rules of a server that has certificates, and was given no rules. Tokens do not count, because every pod can get one.
+    pub(crate) fn for_certificates() -> Self {
+        Self {
+            are_for_certificates: true,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn are_for_certificates(&self) -> bool {
+        self.are_for_certificates
+    }
+
     /// Whether every client has the permission.
     pub fn allow_anonymous(&self, permission: Permission) -> bool {
         self.anonymous.include(permission)
@@ -390,13 +395,30 @@ impl AccessRules {
         !self.limited.is_empty()
     }
 
+    /// The client's own names, followed by its groups.
+    fn principals_of(&self, identity: &CallerIdentity) -> Vec<AccessPrincipal> {
+        let mut names = AccessPrincipal::names(identity);
+        names.extend(AccessPrincipal::groups(identity, self.console.as_deref()));
+        names
+    }
+
+    /// The name by which the client is revoked, if it is.
+    fn revoked_name(&self, identity: &CallerIdentity) -> Option<&AccessPrincipal> {
+        if self.revoked.is_empty() {
+            return None;
+        }
+        let names = AccessPrincipal::names(identity);
+        names.iter().find_map(|name| self.revoked.get(name))
+    }
+
     /// All permissions of an identity.
     pub(crate) fn granted(&self, identity: &CallerIdentity) -> GrantedPermissions {
-        let names = AccessPrincipal::names(identity);
+        let names = self.principals_of(identity);
         let limited = names.iter().filter_map(|name| self.limited.get(name));
+        let is_revoked = self.is_revoked(identity);
         GrantedPermissions {
-            unlimited: self.of_names(identity, &names),
-            limited: limited.cloned().collect(),
+            unlimited: self.of(identity),
+            limited: limited.filter(|_| !is_revoked).cloned().collect(),
             who: self.name_to_propose(&names).cloned(),
         }
     }
@@ -405,12 +427,13 @@ impl AccessRules {
     fn name_to_propose<'a>(&self, names: &'a [AccessPrincipal]) -> Option<&'a AccessPrincipal> {
         let mut others = names
             .iter()
-            .filter(|name| !matches!(name, AccessPrincipal::CommonName(_)));
+            .filter(|name| !name.is_group() && !matches!(name, AccessPrincipal::CommonName(_)));
         let known = others.find(|name| self.principals.contains_key(name) || self.limited.contains_key(name));
         known.or(names.first())
     }
 
-    /// The names of a certificate to which a rule gives a permission that a worker needs.
+    /// The names of a certificate to which a rule gives a permission that a worker needs. A rule for its group counts for its URIs, since
+    /// they may be all that tells it from other members of the group.
     pub(crate) fn names_to_consume(&self, identity: &CallerIdentity) -> Vec<String> {
         let gives = |name: &AccessPrincipal, permission: Permission| {
             let mut limited = LIMITABLE
@@ -421,22 +444,28 @@ impl AccessRules {
                 .is_some_and(|given| given.include(permission))
                 || limited.any(|(given, prefixes)| *given == permission && prefixes.iter().next().is_some())
         };
-        let names = AccessPrincipal::names(identity);
+        let has_rule = |name: &AccessPrincipal| TO_CONSUME.iter().any(|needed| gives(name, *needed));
+        let names = self.principals_of(identity);
+        let by_group = names.iter().any(|name| name.is_group() && has_rule(name));
         let names = names
             .iter()
-            .filter(|name| TO_CONSUME.iter().any(|needed| gives(name, *needed)));
+            .filter(|name| has_rule(name) || by_group && matches!(name, AccessPrincipal::Uri(_)));
         names.filter_map(AccessPrincipal::as_certificate_name).collect()
     }
 
     /// The permissions that an identity has for all subjects.
     pub(crate) fn of(&self, identity: &CallerIdentity) -> PermissionSet {
-        self.of_names(identity, &AccessPrincipal::names(identity))
+        let has_certificate = matches!(identity, CallerIdentity::Certificate { .. });
+        if *identity == CallerIdentity::Member || self.are_for_certificates && has_certificate {
+            PermissionSet::ALL
+        } else if self.is_revoked(identity) {
+            PermissionSet::default()
+        } else {
+            self.of_names(&self.principals_of(identity))
+        }
     }
 
-    fn of_names(&self, identity: &CallerIdentity, names: &[AccessPrincipal]) -> PermissionSet {
-        if *identity == CallerIdentity::Member {
-            return PermissionSet::ALL;
-        }
+    fn of_names(&self, names: &[AccessPrincipal]) -> PermissionSet {
         let granted = names.iter().filter_map(|name| self.principals.get(name));
         granted.fold(self.anonymous, |all, more| PermissionSet(all.0 | more.0))
     }
@@ -450,6 +479,11 @@ impl AccessRules {
         method: &str,
         gets: impl FnOnce() -> LimitedClientAccess,
     ) -> Result<Option<GrantedPermissions>, AccessRejection> {
+        if let Some(name) = self.revoked_name(identity) {
+            return Err(AccessRejection::Forbidden(format!(
+                "{identity} is revoked: use credentials with another name, or remove {name} from revoked in the access rules"
+            )));
+        }
         let all: &[Permission] = if needed == Permission::Consume {
             &TO_CONSUME
         } else {
@@ -481,12 +515,7 @@ impl AccessRules {
                 "{method} needs the permission {lacking}, which {identity} does not have: the access rule {} would allow it",
                 granted.rule(&[lacking], "")
             ),
-            _ => {
-                return Err(AccessRejection::Unauthenticated(format!(
-                    "{method} needs the permission {lacking}: show a certificate of the client CA (--cert, --key) or a token \
-                     (--token-file), or allow it to everyone with anonymous: [{lacking}] in the access rules"
-                )));
-            }
+            _ => return Err(AccessRejection::Unauthenticated(lacking)),
         };
         Err(AccessRejection::Forbidden(why))
     }

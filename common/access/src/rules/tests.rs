@@ -15,6 +15,7 @@ fn certificate(common_name: &str, uri: &str) -> CallerIdentity {
         common_name: Some(common_name.to_owned()),
         dns_names: Vec::new(),
         uris: vec![uri.to_owned()],
+        organizations: Vec::new(),
     }
 }
 
@@ -158,6 +159,11 @@ fn files_that_would_permit_something_else_are_refused() {
         ),
         ("rules: [{who: {uri: a}, may: [read], prefix: [a/]}]", "prefix"),
         ("peers: sometimes", "sometimes"),
+        ("revoked: [{commonName: a}]", "no rules"),
+        ("{rules: [], revoked: [{}]}", "item 1 of revoked"),
+        ("{rules: [], revoked: [{organization: a}]}", "one client"),
+        ("{rules: [], revoked: [{serviceAccount: a/*}]}", "one client"),
+        ("{rules: [], revoked: [{serviceAccount: a}]}", "one client"),
     ] {
         let error = AccessFile::parse(text)
             .and_then(|file| file.rules())
@@ -278,5 +284,121 @@ fn a_schedule_needs_the_permission_for_its_subject() {
         ("$schedule/", false),
     ] {
         assert_eq!(granted.covers(Permission::Submit, text), is_covered, "{text}");
+    }
+}
+
+const GROUPS: &str = "
+tokens: {audience: raftlog.io/shop/events}
+rules:
+  - {who: {serviceAccount: shop/*}, may: [submit, read, consume]}
+  - {who: {serviceAccount: acme/*}, may: [read], prefixes: [acme/]}
+  - {who: {organization: applications}, may: [submit, read, consume]}
+  - {who: {organization: acme}, may: [submit], prefixes: [acme/]}
+  - {who: {commonName: lost}, may: [admin]}
+revoked: [{commonName: lost}, {uri: stolen}, {serviceAccount: shop/old}]
+";
+
+fn rules_of(text: &str) -> AccessRules {
+    AccessFile::parse(text).unwrap().rules().unwrap().unwrap()
+}
+
+fn account(name: &str) -> CallerIdentity {
+    CallerIdentity::ServiceAccount(name.to_owned())
+}
+
+fn in_group(group: &str, common_name: &str, uris: &[&str]) -> CallerIdentity {
+    CallerIdentity::Certificate {
+        common_name: Some(common_name.to_owned()),
+        dns_names: Vec::new(),
+        uris: uris.iter().map(ToString::to_string).collect(),
+        organizations: vec!["other".to_owned(), group.to_owned()],
+    }
+}
+
+#[test]
+fn groups_grant_permissions_to_their_members_only() {
+    let rules = rules_of(GROUPS);
+    for (identity, permission, subject, allowed) in [
+        (account("shop/checkout"), Permission::Submit, "a", true),
+        (account("shop/checkout"), Permission::Admin, "a", false),
+        (account("shop2/checkout"), Permission::Read, "a", false),
+        (account("shop/events-console"), Permission::Read, "a", false),
+        (account("shop/other-console"), Permission::Read, "a", true),
+        (account("acme/x"), Permission::Read, "acme/1", true),
+        (account("acme/x"), Permission::Read, "a", false),
+        (in_group("applications", "a", &[]), Permission::Submit, "a", true),
+        (in_group("applications", "a", &[]), Permission::Admin, "a", false),
+        (
+            in_group("shop", "applications", &[]),
+            Permission::Read,
+            "a",
+            false,
+        ),
+        (in_group("acme", "a", &[]), Permission::Submit, "acme/1", true),
+        (in_group("acme", "a", &[]), Permission::Submit, "a", false),
+        // Certificates without a name could be neither told apart nor revoked.
+        (in_group("applications", "", &[]), Permission::Read, "a", false),
+    ] {
+        let covers = rules.granted(&identity).covers(permission, subject);
+        assert_eq!(covers, allowed, "{identity:?} {permission} {subject}");
+    }
+}
+
+#[test]
+fn a_member_of_a_group_stays_itself() {
+    let rules = rules_of(GROUPS);
+    let [ann, bob] = ["ann", "bob"].map(|name| in_group("applications", name, &[]));
+    assert_ne!(ann.as_owner(), bob.as_owner());
+    assert_eq!(ann.as_owner(), in_group("acme", "ann", &[]).as_owner());
+    assert_eq!(certificate_names(&ann), ["cn:ann"]);
+    assert_eq!(rules.names_to_consume(&ann), [""; 0]);
+    let workload = in_group("applications", "workload", &["spiffe://a"]);
+    assert_eq!(rules.names_to_consume(&workload), ["uri:spiffe://a"]);
+    let proposed = rules.granted(&ann).rule(&[Permission::Admin], "");
+    assert_eq!(proposed, "{who: {commonName: ann}, may: [admin]}");
+}
+
+#[test]
+fn a_revoked_client_has_no_permission_whatever_matches_it() {
+    let rules = rules_of(&format!("{GROUPS}anonymous: [read]"));
+    for (identity, item) in [
+        (in_group("applications", "lost", &[]), "{commonName: lost}"),
+        (in_group("acme", "a", &["stolen"]), "{uri: stolen}"),
+        (account("shop/old"), "{serviceAccount: shop/old}"),
+    ] {
+        for permission in [Permission::Read, Permission::Submit] {
+            let checked = rules.check(&identity, permission, "X", || LimitedClientAccess::OwnSubjects);
+            assert!(
+                matches!(&checked, Err(AccessRejection::Forbidden(why)) if why.contains(item)),
+                "{checked:?}"
+            );
+            assert!(!rules.of(&identity).include(permission));
+            assert!(!rules.granted(&identity).covers(permission, "acme/1"));
+        }
+    }
+}
+
+#[test]
+fn rules_about_namespaces_that_mislead_get_a_warning() {
+    for (rule, why) in [
+        (
+            "{who: {serviceAccount: shop/web-*}, may: [read]}",
+            "only as NAMESPACE/*",
+        ),
+        (
+            "{who: {serviceAccount: '*/*'}, may: [read]}",
+            "only as NAMESPACE/*",
+        ),
+        (
+            "{who: {serviceAccount: shop/a}, may: [read], prefixes: [a/]}",
+            "does not limit",
+        ),
+    ] {
+        let text = format!("rules: [{{who: {{serviceAccount: shop/*}}, may: [read]}}, {rule}]");
+        let warnings = AccessFile::parse(&text).unwrap().warnings(&rules_of(&text));
+        assert!(
+            matches!(&warnings[..], [only] if only.contains(why)),
+            "{warnings:?}"
+        );
     }
 }

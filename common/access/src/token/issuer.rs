@@ -1,6 +1,7 @@
 //! Verifies tokens. Pure.
 
 use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -20,6 +21,8 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 const LEEWAY_SECONDS: u64 = 30;
 /// After a change of the issuer's name, tokens with the former name are accepted for this many seconds: pods keep theirs until renewal.
 const FORMER_NAME_SECONDS: u64 = 86_400;
+/// Maximum number of accepted tokens that an issuer remembers.
+const ACCEPTED_MAX: usize = 4096;
 /// Prefix of the subject of a token of a ServiceAccount; `NAMESPACE:NAME` follows.
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
@@ -50,10 +53,15 @@ pub(crate) struct TokenIssuer {
     /// The previous name of the issuer, and the time until which that name is accepted.
     former: Option<(String, u64)>,
     keys: HashMap<String, (Algorithm, DecodingKey)>,
+    accepted: Mutex<AcceptedTokens>,
 }
 
+/// Tokens by their SHA-256, each with the time from which it has to be checked again. A client sends the same token with every call, and a
+/// signature takes longer to check than most calls.
+type AcceptedTokens = HashMap<Vec<u8>, (VerifiedToken, u64)>;
+
 /// The claims of a token that was accepted.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VerifiedToken {
     pub(crate) identity: CallerIdentity,
     pub(crate) audience: String,
@@ -92,6 +100,7 @@ impl TokenIssuer {
             name: published.issuer.clone(),
             former: None,
             keys: keys.collect(),
+            accepted: Mutex::default(),
         }
     }
 
@@ -112,6 +121,32 @@ impl TokenIssuer {
         audience: &str,
         now: u64,
     ) -> Result<VerifiedToken, TokenVerifyError> {
+        let hash = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
+        if let Some((verified, until)) = self.accepted().get(hash.as_ref())
+            && verified.audience == audience
+            && now < *until
+        {
+            return Ok(verified.clone());
+        }
+        let verified = self.check(token, audience, now)?;
+        let former_ends = self.former.iter().map(|(_, until)| *until);
+        let until = former_ends
+            .filter(|until| now < *until)
+            .fold(verified.expiry.since_1970().as_secs(), u64::min);
+        let mut accepted = self.accepted();
+        if accepted.len() >= ACCEPTED_MAX {
+            accepted.clear();
+        }
+        accepted.insert(hash.as_ref().to_vec(), (verified.clone(), until));
+        Ok(verified)
+    }
+
+    fn accepted(&self) -> MutexGuard<'_, AcceptedTokens> {
+        self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks the signature and the claims.
+    fn check(&self, token: &str, audience: &str, now: u64) -> Result<VerifiedToken, TokenVerifyError> {
         let invalid = |why: &str| TokenVerifyError::Invalid(format!("the token is refused: {why}"));
         if token.len() > TOKEN_BYTES_MAX {
             return Err(invalid("it is longer than 16 KiB"));
@@ -271,6 +306,31 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn accepted_token_is_remembered_only_for_its_audience_issuer_and_keys() {
+        let (own, mut published) = key("a");
+        let before = TokenIssuer::new(&published);
+        let end = NOW + FORMER_NAME_SECONDS;
+        let token = token(&own, "a", &published.issuer, end);
+        published.issuer = "https://new".to_owned();
+        let mut issuer = TokenIssuer::new(&published).after(&before, NOW);
+        let verified = issuer.verify(&token, AUDIENCE, end - 2).unwrap();
+        assert!(issuer.verify(&token, "other", end - 2).is_err());
+        assert!(issuer.verify(&format!("{token}A"), AUDIENCE, end - 2).is_err());
+        assert_eq!(
+            issuer.verify(&token, AUDIENCE, end),
+            Err(TokenVerifyError::OtherIssuer)
+        );
+        let with_other_keys = TokenIssuer::new(&key("b").1).after(&issuer, NOW);
+        assert_eq!(
+            with_other_keys.verify(&token, AUDIENCE, end - 1),
+            Err(TokenVerifyError::UnknownKey)
+        );
+        // Without keys, no signature can be checked.
+        issuer.keys.clear();
+        assert_eq!(issuer.verify(&token, AUDIENCE, end - 1), Ok(verified));
+    }
+
+    #[test]
     fn former_name_of_the_issuer_is_accepted_for_a_day() {
         let (key, mut published) = key("a");
         let former = published.issuer.clone();
@@ -317,7 +377,7 @@ pub(super) mod tests {
         };
         // The published key as the secret of a symmetric algorithm.
         let public = serde_json::to_vec(&published.keys.keys[0]).unwrap();
-        let symmetric = forged(Algorithm::HS256, &EncodingKey::from_secret(&public));
+        let symmetric = forged(Algorithm::HS256, &EncodingKey::from_secret(&public).unwrap());
         let [_, payload, _] = *symmetric.split('.').collect::<Vec<_>>() else {
             panic!("{symmetric}");
         };

@@ -87,7 +87,10 @@ mod tests {
 
     #[test]
     fn a_connection_that_works_is_replaced_when_it_is_old() {
-        let tls = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+        let tls = ClientConfig::builder_with_provider(raftlog_tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty());
         let tls = Arc::new(tls.with_no_client_auth());
         let mut connection = HttpDeliveryConnection::new(None);
         let start = Instant::now();

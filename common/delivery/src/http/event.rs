@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use raftlog_trace::TraceContext;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde::{Serialize, Serializer};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::appended_event::CloudEventDeliveryOverrides;
 use super::media_type;
@@ -95,7 +95,7 @@ impl CloudEventRequest {
         ]);
         let event = CloudEventDeliveryOverrides::of(call.caller, operation);
         if let Some(content_type) = own_type(fields).or((!event.is_empty).then_some(default_type)) {
-            headers.insert(CONTENT_TYPE, content_type.try_into()?);
+            headers.insert(CONTENT_TYPE, content_type.as_bytes().try_into()?);
         }
         for (attribute, text) in event.attributes.0 {
             headers.insert(HeaderName::try_from(format!("ce-{attribute}"))?, encoded(text)?);
@@ -105,7 +105,7 @@ impl CloudEventRequest {
             headers.insert(name("ce-raftlogleaderterm"), term.into());
         }
         let trace = event_trace(call, operation);
-        let traceparent = trace.map(TraceContext::traceparent).unwrap_or_default();
+        let traceparent = trace.map_or_default(TraceContext::traceparent);
         let tracestate = trace.and_then(TraceContext::tracestate).unwrap_or_default();
         for (header, text) in [
             ("ce-subject", fields.subject),
@@ -200,11 +200,21 @@ fn event_trace<'a>(call: &DeliveryCall<'_>, operation: &OperationToDeliver<'a>) 
 }
 
 /// The idempotency key of a batch. An executor's is `CLUSTER/FIRST-LAST-HASH`, with a hash of all indexes: batches of several subjects can
-/// differ in the middle. A consumer's batch is a part of one queue without gaps, so the keys of its ends are enough.
+/// differ in the middle. A consumer's batch is a part of one queue without gaps, so the keys of its ends are enough, unless
+/// the last is derived: after a restore, other operations may come before that one.
 fn batch_key(call: &DeliveryCall<'_>) -> String {
     let DeliveryCaller::Executor { cluster, .. } = call.caller else {
         let ends = [call.operations.first(), call.operations.last()];
-        return ends.map(|end| end.map_or("", |end| &end.key)).join("_");
+        let key = ends.map(|end| end.map_or("", |end| &end.key)).join("_");
+        return match call.operations {
+            [_, middle @ .., last]
+                if !middle.is_empty() && !last.key.starts_with(&format!("{}-", last.index)) =>
+            {
+                let keys: Vec<&str> = middle.iter().map(|operation| operation.key.as_str()).collect();
+                format!("{key}_{:032x}", xxh3_128(keys.join("_").as_bytes()))
+            }
+            _ => key,
+        };
     };
     let indexes = || call.operations.iter().map(|operation| operation.index);
     let mut hash = Xxh3::new();

@@ -53,7 +53,7 @@ pub(super) fn of_token(contents: &[u8]) -> anyhow::Result<HeaderMap> {
 }
 
 fn secret(value: &str) -> Option<HeaderValue> {
-    let mut value = HeaderValue::from_str(value).ok()?;
+    let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
     value.set_sensitive(true);
     Some(value)
 }
@@ -67,7 +67,7 @@ fn is_reserved(name: &str) -> bool {
 /// Returns the text if it is a valid value of `--http-content-type`.
 pub(crate) fn content_type(text: &str) -> anyhow::Result<String> {
     let (kind, rest) = text.split_once('/').unwrap_or_default();
-    if kind.is_empty() || rest.is_empty() || HeaderValue::from_str(text).is_err() {
+    if kind.is_empty() || rest.is_empty() || HeaderValue::from_bytes(text.as_bytes()).is_err() {
         bail!("give a media type such as application/json");
     }
     Ok(text.to_owned())
@@ -89,6 +89,12 @@ mod tests {
             (headers.len(), &headers["x-empty"]),
             (4, &HeaderValue::from_static(""))
         );
+    }
+
+    #[test]
+    fn a_value_may_have_letters_beyond_ascii() {
+        let headers = of_lines("X-Tenant: caf\u{e9}".as_bytes()).unwrap();
+        assert_eq!(headers["x-tenant"].as_bytes(), "caf\u{e9}".as_bytes());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! its token.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use anyhow::{anyhow, bail};
@@ -42,6 +43,13 @@ fn parse(text: &str) -> anyhow::Result<SecretUrl> {
 }
 
 impl SecretUrl {
+    /// Whether the host is `localhost` or a loopback address.
+    pub fn is_loopback(&self) -> bool {
+        let host = self.0.host_str().unwrap_or_default();
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        host == "localhost" || address.is_ok_and(|address| address.to_canonical().is_loopback())
+    }
+
     /// The whole URL, for requests.
     pub(super) fn expose(&self) -> &Url {
         &self.0

@@ -148,7 +148,7 @@ fn near_retention(observed: &ObservedConsumer) -> Option<HealthFinding> {
         ),
         "Consumers do not hold back retention, so it stalls once that operation is dropped",
         format!(
-            "raise the --retain limits of the replicators, or keep everything with --retain-all; `raftctl consumer show {name}` \
+            "raise the --retain limits of the replicators, or remove that cap; `raftctl consumer show {name}` \
              shows {advice}"
         ),
     ))
@@ -160,7 +160,7 @@ fn paused(observed: &ObservedConsumer) -> Option<HealthFinding> {
         notice(
             HealthFindingKind::ConsumerPaused,
             format!("Consumer {name} is paused"),
-            "Its workers get no new leases, and its operations wait for as long as retention keeps them",
+            "Its workers get no new leases, and its operations wait, unless a cap drops them",
             format!("once the reason for the pause has passed, run `raftctl consumer resume {name}`"),
         )
     })
@@ -175,7 +175,7 @@ fn without_workers(observed: &ObservedConsumer) -> Option<HealthFinding> {
                 "Consumer {name} has pending operations, and nobody has pulled for at least {}",
                 words::time(observed.idle_milliseconds())
             ),
-            "They wait for as long as retention keeps them; writers and other consumers continue",
+            "They wait, unless a cap drops them; writers and other consumers continue",
             format!(
                 "start its workers, and look for refused calls in their logs; if you can lose its position and pending work, run `raftctl \
                  consumer delete {name}`"
@@ -220,23 +220,13 @@ fn behind(observed: &ObservedConsumer, cause: Option<&HealthFinding>) -> Option<
         cause.next.clone()
     } else if let Some(remedy) = observed.limit_remedy() {
         remedy
-    } else if status.waiting > status.postponed && status.pending_runnable.is_some() {
-        // This leader would have named a queue that waits after a failure.
+    } else if status.waiting > status.postponed {
+        // The leader would have named a queue that waits after a failure.
         format!(
             "`raftctl consumer queues {name} --state waiting` shows the queues that its workers have delayed, and their next attempts"
         )
-    } else if status.waiting > status.postponed {
-        format!(
-            "`raftctl consumer queues {name} --state waiting` shows the errors; correct the failure, or, if no worker need ever get the \
-             operation, run `raftctl consumer drop {name} INDEX`"
-        )
     } else if observed.has_workers().is_none() {
         "check that its workers run: none has pulled from this leader yet".to_owned()
-    } else if observed.consumer.causes.is_none() {
-        // A leader of version 0.3.0 does not count the queues that have failed and are ready again.
-        format!(
-            "`raftctl consumer queues {name}` shows the oldest queues; correct their errors, or, if they have none, speed up the workers"
-        )
     } else {
         format!("add workers, or make them faster; `raftctl consumer queues {name}` shows the oldest queues")
     };

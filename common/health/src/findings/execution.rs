@@ -8,7 +8,7 @@ use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::ClusterHealth,
     history,
-    member::{self, ExecutorLag, has_old_replicator, waiting},
+    member::{self, ExecutorLag, waiting},
     words,
 };
 
@@ -17,6 +17,7 @@ const LAG_MAX: u64 = 100_000;
 
 pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let mut findings: Vec<HealthFinding> = disconnected(health).into_iter().collect();
+    findings.extend(health.members.iter().copied().filter_map(other_version));
     findings.extend(differing(health));
     findings.extend(super::state::findings(health));
     findings.extend(failing(health));
@@ -32,7 +33,9 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
 fn disconnected(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let views = || {
         health.members.iter().filter(|view| {
-            member::executed_index(view).is_none() && !has_old_replicator(view) && !history::is_copying(view)
+            member::executed_index(view).is_none()
+                && member::replicator_version_mismatch(view).is_none()
+                && !history::is_copying(view)
         })
     };
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
@@ -58,6 +61,22 @@ fn disconnected(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         next: "start `raft-replicator` again, at the address in --replicator of its node; its log shows any error. If \
                `ps -C raft-replicator -o pid,stat,args` shows state T, it is paused, and `kill -CONT PID` continues it"
             .to_owned(),
+    })
+}
+
+fn other_version(view: &NodeStatus) -> Option<HealthFinding> {
+    let node = view.node;
+    let mismatch = member::replicator_version_mismatch(view)?;
+    Some(HealthFinding {
+        problem: HealthFindingKind::ReplicatorVersionDiffers,
+        impact: HealthFindingImpact::Degraded,
+        nodes: vec![node],
+        cause: format!("Node {node} does not work with its replicator, because {mismatch}"),
+        consequence: "The node is not ready and executes nothing; it still votes and stores entries"
+            .to_owned(),
+        next: format!(
+            "restart `raft-node` or `raft-replicator` of node {node} with the version of the other, and keep both data directories"
+        ),
     })
 }
 
@@ -198,7 +217,8 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<HealthFinding
     })
 }
 
-/// Replicators with different values of `--executor` or `--execute-on`.
+/// Replicators with different values of `--executor` or `--execute-on`. `log` and `none` count as the same: they differ only in what they
+/// print, and the default executor reports itself as `log`.
 fn differing(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let mut groups: BTreeMap<(&str, bool), Vec<u32>> = BTreeMap::new();
     let members = health.members.iter().filter(|view| !member::is_removed(view));
@@ -208,7 +228,11 @@ fn differing(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
             .or_default()
             .push(node);
     }
-    if groups.len() < 2 {
+    let effects: BTreeSet<(&str, bool)> = groups
+        .keys()
+        .map(|&(kind, on_leader)| (if kind == "log" { "none" } else { kind }, on_leader))
+        .collect();
+    if effects.len() < 2 {
         return None;
     }
     let some_on_leader = groups.keys().any(|(_, on_leader)| *on_leader);

@@ -1,5 +1,6 @@
 //! Expiry by prefix: rules that are about to act, cannot act, or differ between the members.
 
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::v1::{ExpiryObstacle, ExpiryObstacleKind, NodeStatus, PrefixExpiry, PrefixExpiryState};
 
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
@@ -21,11 +22,10 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
 
 fn of_obstacle(obstacle: &ExpiryObstacle) -> Option<HealthFinding> {
     match obstacle.kind() {
-        // The feature level, archivers and replicators have findings of their own.
-        ExpiryObstacleKind::FeatureLevel
-        | ExpiryObstacleKind::OldArchiver
-        | ExpiryObstacleKind::NoReplicator => None,
+        // A replicator that is not connected has a finding of its own.
+        ExpiryObstacleKind::NoReplicator => None,
         ExpiryObstacleKind::NoEventStore
+        | ExpiryObstacleKind::FeatureLevel
         | ExpiryObstacleKind::ReserveUsed
         | ExpiryObstacleKind::Unspecified => Some(blocked(
             "The leader cannot apply its rules of --expire".to_owned(),
@@ -56,7 +56,9 @@ fn of_prefix(rule: &PrefixExpiry) -> Option<HealthFinding> {
             rule,
             "waits because the leader has started recently or the time of the log has jumped",
         )),
-        PrefixExpiryState::Active => held_back(rule).or_else(|| mistyped_prefix(rule)),
+        PrefixExpiryState::Active => behind_schedule(rule)
+            .or_else(|| held_back(rule))
+            .or_else(|| mistyped_prefix(rule)),
         PrefixExpiryState::TooManyPrefixes => Some(blocked(
             format!(
                 "The rule --expire {:?} cannot act, because operations of 256 other prefixes have expired",
@@ -100,10 +102,35 @@ fn in_grace(rule: &PrefixExpiry, why: &str) -> HealthFinding {
         cause: format!("The rule --expire {:?} {why}, and acts {when}", rule.rule),
         consequence: format!(
             "{operations} will expire then, except those{exception} that a consumer has yet to handle. Once any has expired, unfiltered \
-             replays by older clients will fail"
+             replays that do not skip expired operations will fail"
         ),
         next: "check the rule with `raftctl expiry status`; if it is a mistake, correct or remove it on all nodes before that time".to_owned(),
     }
+}
+
+/// This is a finding at once, because the data of jobs that have expired are still in their settings.
+fn behind_schedule(rule: &PrefixExpiry) -> Option<HealthFinding> {
+    let owners = rule.prefix.strip_prefix(SCHEDULE_PREFIX)?;
+    let hold = rule.hold.as_ref().filter(|hold| hold.consumer.is_empty())?;
+    Some(HealthFinding {
+        problem: HealthFindingKind::ExpiryHeldBack,
+        impact: if hold.held_milliseconds > rule.after_milliseconds {
+            HealthFindingImpact::Execution
+        } else {
+            HealthFindingImpact::Notice
+        },
+        nodes: Vec::new(),
+        cause: format!(
+            "The pending schedule at operation {} holds back the expiry of the schedules of {owners:?}: later ones have been old enough \
+             for {}",
+            hold.index,
+            words::time(hold.held_milliseconds)
+        ),
+        consequence: "Their settings stay readable with their data, also after their jobs have expired, until that schedule has ended \
+                      and its end is old enough too"
+            .to_owned(),
+        next: "`raftctl expiry status` names it: cancel it, and set it under a prefix of its own".to_owned(),
+    })
 }
 
 fn held_back(rule: &PrefixExpiry) -> Option<HealthFinding> {
@@ -112,6 +139,15 @@ fn held_back(rule: &PrefixExpiry) -> Option<HealthFinding> {
         .as_ref()
         .filter(|hold| hold.held_milliseconds > rule.after_milliseconds)?;
     let consumer = &hold.consumer;
+    let (holder, handler, next) = if consumer.is_empty() {
+        let next = "see `raftctl parked list`, and retry or drop the executor's parked operations";
+        ("The executor".to_owned(), "executor", next.to_owned())
+    } else {
+        let next = format!(
+            "see `raftctl consumer show {consumer}`; start its workers, or retry or drop its parked operations. Delete it only if nobody uses it"
+        );
+        (format!("Consumer {consumer}"), "consumer", next)
+    };
     let until = if rule.at_latest_milliseconds.is_some() {
         ", or until the second age takes them unhandled"
     } else {
@@ -122,17 +158,15 @@ fn held_back(rule: &PrefixExpiry) -> Option<HealthFinding> {
         impact: HealthFindingImpact::Execution,
         nodes: Vec::new(),
         cause: format!(
-            "Consumer {consumer} holds back the rule --expire {:?}: operation {} has been old enough for {}",
+            "{holder} holds back the rule --expire {:?}: operation {} has been old enough for {}",
             rule.rule,
             hold.index,
             words::time(hold.held_milliseconds)
         ),
         consequence: format!(
-            "It and all later operations of that prefix stay until the consumer has handled them{until}"
+            "It and all later operations of that prefix stay until the {handler} has handled them{until}"
         ),
-        next: format!(
-            "see `raftctl consumer show {consumer}`; start its workers, or retry or drop its parked operations. Delete it only if nobody uses it"
-        ),
+        next,
     })
 }
 
@@ -223,6 +257,24 @@ mod tests {
         let text = of_rule(PrefixExpiryState::Active, 7, 1_001);
         assert!(text.contains("Consumer mail holds back"), "{text}");
         assert!(text.contains("retry or drop"), "{text}");
+    }
+
+    #[test]
+    fn pending_schedule_that_keeps_settings_readable_is_a_finding_at_once() {
+        let text = rendered(ExpiryStatus {
+            prefixes: vec![PrefixExpiry {
+                prefix: "$schedule/jobs/".into(),
+                state: PrefixExpiryState::Active.into(),
+                after_milliseconds: 1_000,
+                hold: Some(ExpiryHold::default()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        assert!(
+            text.contains("pending schedule") && text.contains("stay readable"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -1,26 +1,20 @@
 //! The feature level, the history that members keep, and their clocks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
-    cluster_health::ClusterHealth,
-    history,
-    member::{self, has_old_replicator},
-    words,
+    cluster_health::{ClusterHealth, SERVED_LEVEL_MIN},
+    history, member, words,
 };
 
 /// Clocks that are further from the median are reported, as by the alert `RaftClocksDiffer`.
 const CLOCK_OFFSET_MAX_MICROS: u64 = 1_000_000;
-/// The level for which `NodeStatus.feature_gate` waits.
-const GATED_LEVEL: u32 = 6;
 
 pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let findings = [
-        old_replicators(health),
-        old_archiver(health),
-        rejected_archiver(health),
-        waiting_flags(health),
+        level_too_low(health),
+        rejected_archivers(health),
         retention(health),
         clocks(health),
     ];
@@ -54,7 +48,7 @@ fn history_note(health: &ClusterHealth<'_>) -> Option<String> {
             starts.entry(first).or_default().push(view.node);
         }
     }
-    let is_kept = health.members.iter().copied().all(member::retains_all);
+    let is_kept = health.members.iter().copied().all(member::keeps_history);
     if *starts.keys().next_back()? == 1 && !is_kept {
         return None;
     }
@@ -62,14 +56,14 @@ fn history_note(health: &ClusterHealth<'_>) -> Option<String> {
     let starts = starts
         .iter()
         .map(|(first, nodes)| format!("from index {first} on {}", words::nodes(nodes)));
-    // A new member begins where the history of a node begins, which may have dropped more than its replicator before the flag was set.
+    // In version 0.5.0, a member passes on only what its node has, which may have dropped more than its replicator.
     let passed_on = health.members.iter().map(|view| view.first_index).min()?;
     let future = if !is_kept {
         "old operations are dropped".to_owned()
     } else if passed_on > oldest {
-        format!("--retain-all keeps it, but new members get it only from index {passed_on}")
+        format!("nothing is dropped, but new members get it only from index {passed_on}")
     } else {
-        "--retain-all keeps it".to_owned()
+        "nothing is dropped".to_owned()
     };
     Some(format!(
         "History is complete {}; {future}",
@@ -77,76 +71,47 @@ fn history_note(health: &ClusterHealth<'_>) -> Option<String> {
     ))
 }
 
-fn old_replicators(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
-    let affected = || health.members.iter().filter(|view| has_old_replicator(view));
-    let level = affected().next()?.feature_level;
-    let nodes: Vec<u32> = affected().map(|view| view.node).collect();
-    Some(HealthFinding {
-        problem: HealthFindingKind::OldReplicator,
-        impact: HealthFindingImpact::Degraded,
+fn level_too_low(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let level = health.feature_level()?;
+    let nodes = health.nodes_awaiting_served_level();
+    (!nodes.is_empty()).then(|| HealthFinding {
+        problem: HealthFindingKind::FeatureLevelTooLow,
+        impact: if health.has_ready_majority() {
+            HealthFindingImpact::Degraded
+        } else {
+            HealthFindingImpact::Unavailable
+        },
         cause: format!(
-            "The {} of {} {} not support feature level {level}, which the cluster uses",
-            words::pluralize(nodes.len(), "replicator", "replicators"),
-            words::nodes(&nodes),
-            words::pluralize(nodes.len(), "does", "do"),
+            "The cluster is at feature level {level}, and the version of {} serves only from level {SERVED_LEVEL_MIN}",
+            words::nodes(&nodes)
         ),
         nodes,
-        consequence: "It gets no operations, so it executes and serves nothing new; its node still votes and stores entries".to_owned(),
-        next: "upgrade `raft-replicator` to the version of its node".to_owned(),
+        consequence: format!(
+            "Such a node votes and stores entries, but is not ready. If it is elected, it raises the level to {SERVED_LEVEL_MIN} by itself"
+        ),
+        next: "upgrade no further member to that version, and run `raftctl feature-level raise` while the others run 0.5.0; nodes, \
+               replicators and archivers of an older version need 0.5.0 first (see docs/operating/upgrades.md)"
+            .to_owned(),
     })
 }
 
-fn old_archiver(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
-    let gate = health.leader_status()?.feature_gate.as_ref()?;
-    (!gate.old_archiver.is_empty()).then(|| HealthFinding {
-        problem: HealthFindingKind::OldArchiver,
-        impact: HealthFindingImpact::Notice,
-        nodes: Vec::new(),
-        cause: format!("The features of level 6 wait, because {}", gate.old_archiver),
-        consequence:
-            "Nothing expires, and consumers can use neither limits, postponing nor the pool of open queues"
-                .to_owned(),
-        next: "run `raftctl archive --to URL` of this version instead of the old archiver".to_owned(),
-    })
-}
-
-fn rejected_archiver(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
-    let name = &health.leader_status()?.rejected_archiver;
-    (!name.is_empty()).then(|| HealthFinding {
+fn rejected_archivers(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let level = health.feature_level()?;
+    let names: Vec<String> = health
+        .rejected_archivers()
+        .into_iter()
+        .map(str::to_owned)
+        .collect();
+    (!names.is_empty()).then(|| HealthFinding {
         problem: HealthFindingKind::ArchiverRejected,
         impact: HealthFindingImpact::Notice,
         nodes: Vec::new(),
         cause: format!(
-            "An archiver of version 0.4.0 or earlier ({name}) is rejected, because the cluster has used a feature of level {GATED_LEVEL}"
+            "An archiver ({}) is rejected, because its version lacks feature level {level}, which the cluster uses",
+            names.join("; ")
         ),
         consequence: "Its backups have stopped, and its archive will lack the operations that expire or are dropped meanwhile".to_owned(),
-        next: "run `raftctl archive --to URL` of this version with the same URL, which continues the archive".to_owned(),
-    })
-}
-
-/// Flags that wait for the raise of the level.
-fn waiting_flags(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
-    let leader = health.leader_status()?;
-    let waiting = health.members.iter().flat_map(|view| {
-        let flags = view.feature_gate.iter().flat_map(|gate| &gate.waiting_flags);
-        flags.map(|flag| (view.node, flag.clone()))
-    });
-    let (nodes, flags): (BTreeSet<u32>, BTreeSet<String>) = waiting.unzip();
-    let nodes = Vec::from_iter(nodes);
-    let flags = Vec::from_iter(flags);
-    (!flags.is_empty() && leader.feature_level < GATED_LEVEL).then(|| HealthFinding {
-        problem: HealthFindingKind::FlagWaits,
-        impact: HealthFindingImpact::Notice,
-        cause: format!(
-            "{} on {} {} feature level {GATED_LEVEL}, and the cluster has level {}",
-            words::list(&flags),
-            words::nodes(&nodes),
-            words::pluralize(flags.len(), "needs", "need"),
-            leader.feature_level
-        ),
-        nodes,
-        consequence: "Such a flag has no effect until the level is raised".to_owned(),
-        next: "see `raftctl feature-level`, upgrade the archiver, and finalize the upgrade with `raftctl feature-level raise`".to_owned(),
+        next: "run `raftctl archive --to URL` of the nodes' version with the same URL, which continues the archive".to_owned(),
     })
 }
 
@@ -162,12 +127,12 @@ fn retention(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let replicators = health
         .members
         .iter()
-        .filter_map(|view| Some((view.node, member::replicator_retains_all(view)?)));
+        .filter_map(|view| Some((view.node, member::replicator_keeps_history(view)?)));
     let replicators: BTreeMap<u32, bool> = replicators.collect();
-    let those_with = |retain_all: bool| {
+    let those_with = |keeps_history: bool| {
         let with = |all: &BTreeMap<u32, bool>| -> Vec<u32> {
             all.iter()
-                .filter(|(_, has)| **has == retain_all)
+                .filter(|(_, has)| **has == keeps_history)
                 .map(|(node, _)| *node)
                 .collect()
         };
@@ -181,10 +146,10 @@ fn retention(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join(" and on "))
     };
-    let [with_flag, without_flag] = [true, false].map(those_with);
+    let [keeping, dropping] = [true, false].map(those_with);
     let cause = format!(
-        "Members differ in --retain-all: it is set on {}, but not on {}",
-        with_flag?, without_flag?
+        "Members differ in their retention: every operation is kept on {}, but not on {}",
+        keeping?, dropping?
     );
     let lacks_it = |node: &u32| nodes.get(node) == Some(&false) || replicators.get(node) == Some(&false);
     Some(HealthFinding {
@@ -193,9 +158,10 @@ fn retention(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         nodes: nodes.keys().copied().filter(lacks_it).collect(),
         cause,
         consequence:
-            "Those without it drop old operations, so reads and new members may not get the whole history"
+            "Those drop old operations, so reads and new members may not get the whole history"
                 .to_owned(),
-        next: "give --retain-all to all nodes and replicators, or --retain-all=false to all".to_owned(),
+        next: "during an upgrade, finish it, because an earlier version drops old operations by default; otherwise remove the --retain \
+               flags from all replicators, or give all of them the same cap".to_owned(),
     })
 }
 
@@ -229,20 +195,21 @@ fn clocks(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind, MemberProgress, NodeStatus};
+    use raftlog_proto::v1::{
+        FeatureLevelWait, FeatureLevelWaitKind, MemberProgress, NodeStatus, NotReadyKind,
+    };
+
+    use raftlog_proto::v1::{HistoryState, HistoryStatus};
 
     use super::*;
     use crate::observation::NodeObservation;
-    use crate::tests::fixture::{ADVICE, changed, replicator};
+    use crate::tests::fixture::{ADVICE, archiver_call, changed, replicator, set_reason};
 
-    /// Five members at feature level 3 that keep everything, of which node 1 leads.
+    /// Five members at feature level 7 that keep everything, of which node 1 leads.
     fn cluster(change: impl Fn(&mut NodeStatus)) -> Vec<NodeObservation> {
         let member = |view: &mut NodeStatus| {
-            view.feature_level = 3;
-            view.feature_level_max = 3;
             view.retain_all = true;
             let own = replicator(view);
-            own.feature_level_max = 3;
             own.first_index = 1;
             own.retain_all = true;
             change(view);
@@ -263,8 +230,7 @@ mod tests {
         assert_eq!(found(&cluster(|_| {})), []);
         let nodes = cluster(|view| {
             view.retain_all = view.node != 2;
-            replicator(view).retain_all = view.node < 4;
-            replicator(view).feature_level_max = if view.node == 5 { 0 } else { 3 };
+            replicator(view).retain_all = view.node != 4;
         });
         assert_eq!(found(&nodes), [(HealthFindingKind::RetentionDiffers, vec![2, 4])]);
         let cause = retention(&ClusterHealth::new(&nodes)).unwrap().cause;
@@ -275,41 +241,145 @@ mod tests {
     }
 
     #[test]
-    fn flags_wait_for_the_level_and_then_for_an_old_archiver() {
-        for (level, old_archiver, expected) in [
-            (5, "", (HealthFindingKind::FlagWaits, vec![2])),
-            (
-                6,
-                "an archiver has called",
-                (HealthFindingKind::OldArchiver, vec![]),
-            ),
-        ] {
+    fn upgrade_of_a_cluster_that_has_dropped_operations_is_only_a_notice() {
+        for upgraded in 0..=5 {
             let nodes = cluster(|view| {
-                view.feature_level = level;
-                replicator(view).feature_level_max = level;
-                let flag = (view.node == 2).then(|| "--open-queues-max".to_owned());
-                view.feature_gate = Some(raftlog_proto::v1::FeatureGateStatus {
-                    old_archiver: old_archiver.to_owned(),
-                    waiting_flags: flag.into_iter().collect(),
+                let first_index = u64::from(view.node) * 2;
+                let keeps_history = view.node <= upgraded;
+                view.first_index = first_index;
+                view.retain_all = keeps_history;
+                view.history = keeps_history.then_some(HistoryStatus {
+                    state: HistoryState::InReplicator.into(),
+                    node_first_index: 10,
+                    ..HistoryStatus::default()
                 });
+                replicator(view).first_index = first_index;
+                replicator(view).retain_all = keeps_history;
             });
-            assert_eq!(found(&nodes), [expected]);
+            let findings = crate::findings(&ClusterHealth::new(&nodes), ADVICE);
+            let found: Vec<_> = findings.iter().map(|it| (it.problem, it.impact)).collect();
+            let notice = (HealthFindingKind::RetentionDiffers, HealthFindingImpact::Notice);
+            let expected = Vec::from_iter((1..5).contains(&upgraded).then_some(notice));
+            assert_eq!(found, expected, "{upgraded} upgraded");
+        }
+    }
+
+    /// A cluster at level 5, in which these nodes have this version, and the others 0.5.0.
+    fn below_served_level(upgraded: &[u32], wait: FeatureLevelWaitKind) -> Vec<NodeObservation> {
+        cluster(|view| {
+            view.feature_level = 5;
+            view.feature_level_wait = Some(wait_of(wait));
+            if upgraded.contains(&view.node) {
+                set_reason(view, NotReadyKind::FeatureLevel, "serves only from level 6");
+            } else {
+                view.feature_level_max = 6;
+            }
+        })
+    }
+
+    fn wait_of(kind: FeatureLevelWaitKind) -> FeatureLevelWait {
+        FeatureLevelWait {
+            kind: kind.into(),
+            ..FeatureLevelWait::default()
         }
     }
 
     #[test]
-    fn old_replicator_is_reported_once() {
-        let nodes = cluster(|view| {
-            if view.node == 3 {
-                replicator(view).feature_level_max = 1;
-                replicator(view).connected = false;
-                view.not_ready_reasons = vec![raftlog_proto::v1::NotReadyReason {
-                    kind: raftlog_proto::v1::NotReadyKind::Recovering.into(),
-                    message: "its replicator is too old".to_owned(),
-                }];
+    fn members_that_do_not_serve_below_level_6_get_one_finding_with_the_command() {
+        use HealthFindingImpact::{Degraded, Unavailable};
+        assert_eq!(found(&below_served_level(&[], FeatureLevelWaitKind::Command)), []);
+        for (upgraded, impact) in [(&[4, 5][..], Degraded), (&[3, 4, 5], Unavailable)] {
+            let nodes = below_served_level(upgraded, FeatureLevelWaitKind::Command);
+            assert_eq!(
+                found(&nodes),
+                [(HealthFindingKind::FeatureLevelTooLow, upgraded.to_vec())]
+            );
+            let finding = level_too_low(&ClusterHealth::new(&nodes)).unwrap();
+            assert_eq!(finding.impact, impact);
+            assert!(
+                finding.next.contains("raftctl feature-level raise"),
+                "{finding:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_command_is_advised_while_the_level_rises_by_itself() {
+        let catching_up = cluster(|view| {
+            if view.node == 5 {
+                view.feature_level = 1;
+                set_reason(view, NotReadyKind::FeatureLevel, "serves only from level 6");
+            } else {
+                view.feature_level = 6;
+                view.feature_level_max = 6;
             }
         });
-        assert_eq!(found(&nodes), [(HealthFindingKind::OldReplicator, vec![3])]);
+        for (nodes, unready) in [
+            (below_served_level(&[1], FeatureLevelWaitKind::OldNode), 1),
+            (below_served_level(&[5], FeatureLevelWaitKind::Raising), 5),
+            (catching_up, 5),
+        ] {
+            assert_eq!(found(&nodes), [(HealthFindingKind::NotReady, vec![unready])]);
+        }
+    }
+
+    #[test]
+    fn archiver_that_any_member_rejects_is_named_once() {
+        let nodes = cluster(|view| {
+            if view.node > 3 {
+                view.archiver_calls = vec![archiver_call("backup at 10.0.0.7", 6, 60)];
+            }
+        });
+        assert_eq!(found(&nodes), [(HealthFindingKind::ArchiverRejected, vec![])]);
+        let cause = rejected_archivers(&ClusterHealth::new(&nodes)).unwrap().cause;
+        assert!(
+            cause.contains("(backup at 10.0.0.7)") && cause.contains("level 7"),
+            "{cause}"
+        );
+    }
+
+    #[test]
+    fn upgraded_cluster_that_waits_for_the_command_has_only_a_note() {
+        let nodes = cluster(|view| {
+            view.feature_level = 6;
+            view.feature_level_wait = Some(wait_of(FeatureLevelWaitKind::Command));
+            view.archiver_calls = vec![archiver_call("backup", 6, 60)];
+        });
+        assert_eq!(found(&nodes), []);
+        let health = ClusterHealth::new(&nodes);
+        assert!(!health.is_feature_level_rising());
+        let note = level_note(&health).unwrap();
+        assert!(
+            note.contains("stays at 6") && note.contains("raftctl feature-level raise"),
+            "{note}"
+        );
+    }
+
+    #[test]
+    fn level_rises_until_all_members_know_it() {
+        let is_rising = |nodes: Vec<_>| ClusterHealth::new(&nodes).is_feature_level_rising();
+        assert!(!is_rising(cluster(|_| {})));
+        assert!(is_rising(cluster(
+            |view| view.feature_level -= u32::from(view.node == 5)
+        )));
+        assert!(is_rising(cluster(|view| {
+            view.feature_level = 6;
+            view.feature_level_wait = Some(wait_of(FeatureLevelWaitKind::Raising));
+        })));
+    }
+
+    #[test]
+    fn replicator_of_another_version_is_reported_once() {
+        let nodes = cluster(|view| {
+            if view.node == 3 {
+                replicator(view).connected = false;
+                set_reason(view, NotReadyKind::ReplicatorVersion, "in any words");
+            }
+        });
+        assert_eq!(
+            found(&nodes),
+            [(HealthFindingKind::ReplicatorVersionDiffers, vec![3])]
+        );
     }
 
     #[test]
@@ -324,7 +394,7 @@ mod tests {
                 let followers = (2_u32..).zip(offsets).map(|(node, offset)| MemberProgress {
                     node,
                     member_id: node.into(),
-                    feature_level_max: 3,
+                    feature_level_max: 7,
                     retain_all: true,
                     clock_offset_micros: Some(offset),
                     ..MemberProgress::default()
@@ -346,7 +416,7 @@ mod tests {
         assert_eq!(
             notes_of(&|view| replicator(view).first_index = if view.node == 5 { 70 } else { 1 }),
             [
-                "History is complete from index 1 on nodes 1, 2, 3 and 4, from index 70 on node 5; --retain-all keeps it"
+                "History is complete from index 1 on nodes 1, 2, 3 and 4, from index 70 on node 5; nothing is dropped"
             ]
         );
         let set_later = notes_of(&|view| view.first_index = 40);
@@ -355,13 +425,13 @@ mod tests {
             "{set_later:?}"
         );
         let with_old_leader = notes_of(&|view| {
-            view.feature_level = 1;
+            view.feature_level = 6;
             replicator(view).first_index = 0;
-            view.feature_level_max = if view.node == 1 { 1 } else { 3 };
+            view.feature_level_max = if view.node == 1 { 6 } else { 7 };
         });
         assert_eq!(
             with_old_leader,
-            ["The feature level stays at 1 for now: node 1, the leader, supports no higher level"]
+            ["The feature level stays at 6 for now: node 1, the leader, supports no higher level"]
         );
     }
 
@@ -369,22 +439,22 @@ mod tests {
     fn upgrade_can_be_undone_only_if_no_directory_has_had_a_later_level() {
         for kind in [FeatureLevelWaitKind::Delay, FeatureLevelWaitKind::Command] {
             for (level, expected) in [
-                (3, "can be undone"),
-                (5, "on node 2 has had level 5"),
+                (6, "can be undone"),
+                (7, "on node 2 has had level 7"),
                 (0, "not checked"),
             ] {
                 let nodes = cluster(|view| {
-                    view.feature_level_max = 5;
+                    view.feature_level = 6;
                     view.feature_level_wait = Some(FeatureLevelWait {
                         kind: kind.into(),
-                        message: "an old leader says that the upgrade can be undone".to_owned(),
+                        message: "the leader says that the upgrade can be undone".to_owned(),
                         ..FeatureLevelWait::default()
                     });
-                    replicator(view).directory_feature_level = if view.node == 2 { level } else { 3 };
+                    replicator(view).directory_feature_level = if view.node == 2 { level } else { 6 };
                 });
                 let note = level_note(&ClusterHealth::new(&nodes)).unwrap();
                 assert!(note.contains(expected), "{note}");
-                assert_eq!(note.contains("can be undone"), level == 3, "{note}");
+                assert_eq!(note.contains("can be undone"), level == 6, "{note}");
             }
         }
     }

@@ -71,7 +71,7 @@ fn replacement(
             )
         }
         None => format!(
-            "start a new node and a new replicator, both with --retain-all and an empty directory, and run `raftctl member replace {node} \
+            "start a new node and a new replicator, both with an empty directory, and run `raftctl member replace {node} \
              HOST:PORT`"
         ),
     }
@@ -126,7 +126,7 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
             HealthFindingKind::HistoryLacking,
             format!("The replicator of node {node} lacks a part of the history, or does not keep it"),
             format!(
-                "start that replicator with --retain-all and its own directory; if that does not help, {replacement}"
+                "start that replicator without a cap, and with its own directory; if that does not help, {replacement}"
             ),
         ),
         _ => return None,
@@ -141,10 +141,10 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
     })
 }
 
-/// The number of replicas and their size, from the feature level at which history moves to the replicators.
+/// The number of replicas and their size.
 pub(super) fn notes(health: &ClusterHealth<'_>) -> Vec<String> {
     let copies = health.history_replicas();
-    if health.feature_level() < Some(history::CHUNKS_LEVEL) || copies.first_index().is_none() {
+    if copies.first_index().is_none() {
         return Vec::new();
     }
     let whole = copies.whole().len();
@@ -157,9 +157,12 @@ pub(super) fn notes(health: &ClusterHealth<'_>) -> Vec<String> {
         words::count(health.configuration.len() as u64, "member"),
         words::pluralize(whole, "has", "have"),
     );
+    // Until the first chunk, the history is small, and there is nothing to scrub.
+    let mut kept = health.members.iter().filter_map(|status| history::kept(status));
+    let has_chunks = kept.any(|kept| kept.chunk_bytes > 0);
     std::iter::once(count)
-        .chain(size_note(health))
-        .chain(scrub_note(health))
+        .chain(size_note(health).filter(|_| has_chunks))
+        .chain(scrub_note(health).filter(|_| has_chunks))
         .chain(erasure_note(health))
         .collect()
 }

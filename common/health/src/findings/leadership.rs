@@ -78,7 +78,7 @@ fn no_response(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFi
             .to_owned(),
         next: format!(
             "check --endpoints and that the nodes are running{}",
-            (advice.when_unreachable)(&endpoints)
+            (advice.when_unreachable)(health.nodes)
         ),
     }
 }

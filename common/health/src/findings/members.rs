@@ -6,14 +6,19 @@ use super::{DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingK
 use crate::{
     cluster_health::ClusterHealth,
     history,
-    member::{self, has_old_replicator, hears_leader, reasons_except},
+    member::{self, hears_leader, reasons_except},
     observation::{NodeObservation, UnreachableReason},
     words,
 };
 
 pub(super) fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
     let mut findings = unreachable_nodes(health);
-    findings.extend(health.members.iter().filter_map(|view| not_ready(view, advice)));
+    findings.extend(
+        health
+            .members
+            .iter()
+            .filter_map(|view| not_ready(view, health, advice)),
+    );
     findings.extend(health.unformed.iter().map(|view| not_added(view, health, advice)));
     findings.extend(deposed(health));
     findings.extend(unreachable_from_leader(health));
@@ -151,14 +156,23 @@ fn name(node: &NodeObservation) -> String {
 }
 
 /// The reasons that no other rule explains.
-fn not_ready(view: &NodeStatus, advice: DeploymentAdvice) -> Option<HealthFinding> {
-    let others = reasons_except(
-        view,
-        &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
-    );
+fn not_ready(
+    view: &NodeStatus,
+    health: &ClusterHealth<'_>,
+    advice: DeploymentAdvice,
+) -> Option<HealthFinding> {
+    let mut explained = vec![
+        NotReadyKind::NoLeader,
+        NotReadyKind::ReplicatorDisconnected,
+        NotReadyKind::ReplicatorVersion,
+    ];
+    if health.nodes_awaiting_served_level().contains(&view.node) {
+        explained.push(NotReadyKind::FeatureLevel);
+    }
+    let others = reasons_except(view, &explained);
     let was_removed = member::is_removed(view);
     let waits_for_history = !was_removed && (history::is_copying(view) || history::is_lacking(view));
-    if others.is_empty() || has_old_replicator(view) || waits_for_history {
+    if others.is_empty() || waits_for_history {
         return None;
     }
     let next = if was_removed {

@@ -20,13 +20,13 @@ mod state;
 
 pub use finding::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 
-use crate::cluster_health::ClusterHealth;
+use crate::{NodeObservation, cluster_health::ClusterHealth};
 
 /// Next steps that depend on where a cluster runs, which the caller tells by its addresses.
 #[derive(Clone, Copy, Debug)]
 pub struct DeploymentAdvice {
-    /// The end of the sentence about these endpoints, none of which responds.
-    pub when_unreachable: fn(&[&str]) -> &'static str,
+    /// The end of the sentence about these nodes, none of which responds.
+    pub when_unreachable: fn(&[NodeObservation]) -> &'static str,
     /// The next step for the node at this address, which is no member, if an operator manages it.
     pub when_operator_managed: fn(&str) -> Option<String>,
 }

@@ -1,12 +1,16 @@
-//! Full disks and logs, which keep writes waiting.
+//! Full disks and logs, which keep writes waiting, and disks that will be full.
 
 use raftlog_proto::v1::NodeStatus;
 
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::{ClusterHealth, WriteAvailability},
-    words,
+    member, volume, words,
 };
+
+/// The three remedies for a disk that events fill.
+const REMEDIES: &str = "grow the volumes, let old events expire with --expire PREFIX=AGE on the nodes, or cap the history with \
+                        --retain-bytes on the replicators, which drops the oldest events even if no consumer has handled them";
 
 /// Problems that a full disk causes on its node, and whose advice would be wrong there.
 const CAUSED_BY_FULL_DISKS: [HealthFindingKind; 3] = [
@@ -38,6 +42,7 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     if !full.is_empty() {
         findings.push(disk_full(health, full));
     }
+    findings.extend(disk_filling(health));
     if !stalled.is_empty() && health.leader.is_some() {
         findings.push(disk_stalled(health, stalled));
     }
@@ -108,10 +113,55 @@ fn disk_full(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {
         cause: verb.replace("{}", &words::nodes(&nodes)),
         nodes,
         consequence,
-        next: "free space on the volumes with the data of the node and its replicator, which `df -h DIRECTORY` shows, or enlarge them; \
-               the node continues by itself"
-            .to_owned(),
+        next: format!(
+            "free space on the volumes of the node and its replicator, which `df -h DIRECTORY` shows, or {REMEDIES}; the node continues \
+             by itself"
+        ),
     }
+}
+
+/// It is a notice, because the cluster works, and the restarts that apply a remedy wait for a healthy cluster.
+fn disk_filling(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let members = health.members.iter().filter(|status| !member::is_removed(status));
+    let filling: Vec<_> = members
+        .filter_map(|status| Some((*status, member::filling_volume(status)?)))
+        .collect();
+    let &(status, first) = filling.iter().min_by_key(|(_, volume)| volume::urgency(volume))?;
+    let nodes: Vec<u32> = filling.iter().map(|(status, _)| status.node).collect();
+    let owner = if status.volume.as_ref() == Some(first) {
+        format!("node {}", status.node)
+    } else {
+        format!("the replicator of node {}", status.node)
+    };
+    let space = words::bytes(first.usable_bytes);
+    let state = match first.seconds_left {
+        Some(seconds) => format!(
+            "will be full in about {} at the present rate, with {space} left",
+            words::nearest_time(seconds.max(1).saturating_mul(words::MILLIS_PER_SECOND))
+        ),
+        None => format!("is nearly full, with {space} left"),
+    };
+    let others: Vec<u32> = nodes
+        .iter()
+        .copied()
+        .filter(|node| *node != status.node)
+        .collect();
+    let others = match others.len() {
+        0 => String::new(),
+        1 => format!(", and that of {} is filling too", words::nodes(&others)),
+        _ => format!(", and those of {} are filling too", words::nodes(&others)),
+    };
+    Some(HealthFinding {
+        problem: HealthFindingKind::DiskFilling,
+        impact: HealthFindingImpact::Notice,
+        nodes,
+        // `raftctl health` prints only the cause.
+        cause: format!("The disk of {owner} {state}{others}: grow the volumes, expire old events, or cap the history"),
+        consequence: "Once the disks of a majority are full, appends are refused with DISK_FULL until there is space again. Reads, \
+                      consumers and expiry go on"
+            .to_owned(),
+        next: format!("{REMEDIES} (see docs/operating/disks.md)"),
+    })
 }
 
 fn disk_stalled(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {

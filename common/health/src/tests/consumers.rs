@@ -391,30 +391,19 @@ fn a_summary_says_only_what_is_known() {
 }
 
 #[test]
-fn an_old_cluster_has_no_consumers_and_only_a_leader_knows_those_of_a_new_one() {
-    let at = |level, mut nodes: Vec<NodeObservation>| {
-        for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
-            status.feature_level = level;
-        }
-        ObservedConsumerList::from_statuses(&ClusterHealth::new(&nodes))
-    };
+fn only_a_leader_knows_the_consumers() {
+    let known =
+        |nodes: Vec<NodeObservation>| ObservedConsumerList::from_statuses(&ClusterHealth::new(&nodes));
     let without_leader = || with((1..=5).map(leaderless));
     let without_replicator = |node| with([changed(node, |view| view.replicator = None)]);
-    let none = Some(ObservedConsumerList::Checked(Vec::new()));
-    for level in [0, 3] {
-        assert_eq!(
-            (&at(level, with([])), &at(level, without_leader())),
-            (&none, &none)
-        );
-    }
-    assert_eq!((at(4, with([])), at(4, without_replicator(2))), (None, None));
+    assert_eq!((known(with([])), known(without_replicator(2))), (None, None));
     for (nodes, reason) in [
         (without_leader(), "no leader answers"),
         (with([unreachable(1)]), "no leader answers"),
         (without_replicator(1), "not connected"),
         (vec![unreachable(1)], "no member answers"),
     ] {
-        let note = at(4, nodes).and_then(|consumers| consumers.note());
+        let note = known(nodes).and_then(|consumers| consumers.note());
         assert!(
             note.as_ref().is_some_and(|note| note.ends_with(reason)),
             "{note:?}"

@@ -1,6 +1,6 @@
 use raftlog_proto::v1::{
     ExecutionBacklog, ExecutionPace, ExecutorFailure, ExecutorFailureKind, NodeStatus, NotReadyKind,
-    RestoreProgress, SnapshotFailure,
+    RestoreProgress, SnapshotFailure, VolumeForecast,
 };
 
 use super::fixture::*;
@@ -305,6 +305,59 @@ fn full_disks_come_first_and_are_not_called_stalled() {
 }
 
 #[test]
+fn filling_disks_are_a_notice_with_the_time_that_is_left_and_the_remedies() {
+    let volume = |seconds_left, filling| {
+        Some(VolumeForecast {
+            usable_bytes: 20 << 30,
+            seconds_left,
+            filling,
+            ..VolumeForecast::default()
+        })
+    };
+    let of_node = |node, seconds| changed(node, |view| view.volume = volume(seconds, true));
+    let of_replicator = |node, seconds| changed(node, |view| replicator(view).volume = volume(seconds, true));
+    let nodes = with([
+        of_node(2, None),
+        of_replicator(3, Some(3 * 86_400)),
+        of_replicator(4, Some(u64::MAX)),
+    ]);
+    let found = findings(&ClusterHealth::new(&nodes), ADVICE);
+    assert_eq!(found[0].impact, HealthFindingImpact::Notice);
+    assert_eq!(found[0].nodes, [2, 3, 4]);
+    let full = changed(2, |view| {
+        view.volume = volume(None, true);
+        view.disk_full = true;
+    });
+    check(vec![
+        (
+            "several",
+            nodes,
+            &["disk-filling"],
+            &[
+                "the replicator of node 3 will be full in about 3 days at the present rate, with 20 GiB left",
+                "those of nodes 2 and 4",
+                "grow the volumes",
+                "--expire",
+                "--retain-bytes",
+            ],
+        ),
+        (
+            "no rate",
+            with([of_node(2, None)]),
+            &["disk-filling"],
+            &["The disk of node 2 is nearly full"],
+        ),
+        (
+            "far away",
+            with([changed(2, |view| view.volume = volume(Some(1 << 22), false))]),
+            &[],
+            &[],
+        ),
+        ("full", with([full]), &["disk-full"], &["--expire"]),
+    ]);
+}
+
+#[test]
 fn reasons_for_waiting_writes_are_found() {
     let full = |node| changed(node, |view| view.disk_full = true);
     let log_full = |node, message: &str| {
@@ -524,6 +577,15 @@ fn slow_stalled_and_differing_executors_are_found() {
             ]),
             &["executors-differ"],
             &["--executor log"],
+        ),
+        (
+            "executors that differ only in what they print",
+            with([
+                executor(4, |view| view.kind = "none".to_owned()),
+                executor(5, |view| view.kind = "log".to_owned()),
+            ]),
+            &[],
+            &[],
         ),
     ]);
 }

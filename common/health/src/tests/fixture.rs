@@ -2,8 +2,9 @@
 
 use raftlog_health::{DeploymentAdvice, NodeObservation, StatusFetchError, UnreachableReason};
 use raftlog_proto::v1::{
-    Configuration, ExecutionOutcomes, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, Leader, Member,
-    MemberProgress, NodeStatus, NotReadyKind, NotReadyReason, ReplicatorStatus, Role, UnreachableMember,
+    ArchiverCall, Configuration, ExecutionOutcomes, ExecutorFailure, ExecutorFailureKind, ExecutorStatus,
+    Leader, Member, MemberProgress, NodeStatus, NotReadyKind, NotReadyReason, ReplicatorStatus, Role,
+    UnreachableMember,
 };
 
 pub(crate) const ADVICE: DeploymentAdvice = DeploymentAdvice {
@@ -54,12 +55,13 @@ pub(crate) fn healthy(node: u32) -> NodeObservation {
         first_index: 1,
         tls_peers: "off".to_owned(),
         tls_clients: "off".to_owned(),
-        feature_level: 1,
+        feature_level: 7,
         feature_level_min: 1,
-        feature_level_max: 2,
+        feature_level_max: 7,
         client_address: address(node),
         peer_address: address(node),
-        version: "0.1.0".to_owned(),
+        version: "0.6.0".to_owned(),
+        git_commit: "c0ffee".to_owned(),
         disk_bytes: 100 << 30,
         disk_free_bytes: 75 << 30,
         ..NodeStatus::default()
@@ -109,7 +111,7 @@ pub(crate) fn found(node: u32, kind: UnreachableReason, error: &str) -> NodeObse
     }
 }
 
-fn set_reason(view: &mut NodeStatus, kind: NotReadyKind, message: &str) {
+pub(crate) fn set_reason(view: &mut NodeStatus, kind: NotReadyKind, message: &str) {
     view.ready = false;
     view.not_ready_reasons = vec![NotReadyReason {
         kind: kind.into(),
@@ -183,5 +185,14 @@ pub(crate) fn out_of_reach(node: u32) -> UnreachableMember {
         member_id: node.into(),
         peer_address: format!("old{node}:5001"),
         message: "timed out".to_owned(),
+    }
+}
+
+/// A call of this many seconds ago.
+pub(crate) fn archiver_call(name: &str, feature_level_max: u32, seconds: u64) -> ArchiverCall {
+    ArchiverCall {
+        name: name.to_owned(),
+        age_milliseconds: seconds * 1_000,
+        feature_level_max,
     }
 }

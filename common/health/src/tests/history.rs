@@ -24,7 +24,6 @@ fn cluster(states: &[HistoryState]) -> Vec<NodeObservation> {
                 ..KeptHistory::default()
             };
             status.configuration.as_mut().unwrap().members.truncate(3);
-            status.feature_level = history::CHUNKS_LEVEL;
             status.retain_all = true;
             status.history = Some(HistoryStatus {
                 state: state.into(),
@@ -34,6 +33,7 @@ fn cluster(states: &[HistoryState]) -> Vec<NodeObservation> {
                 ..HistoryStatus::default()
             });
             replicator(status).first_index = 1;
+            replicator(status).retain_all = true;
             replicator(status).connected = !history::is_copying(status);
         })
     };
@@ -69,6 +69,31 @@ fn a_whole_copy_has_to_remain() {
 }
 
 #[test]
+fn a_member_can_leave_if_one_that_stays_begins_no_later() {
+    let mut nodes = cluster(&[Unknown, InReplicator, InReplicator]);
+    status(&mut nodes, 2).first_index = 3;
+    status(&mut nodes, 3).first_index = 5;
+    let copies = ClusterHealth::new(&nodes).history_replicas();
+    assert!(copies.can_remove(&[3]));
+    assert!(!copies.can_remove(&[2]));
+    assert!(!copies.can_remove(&[2, 3]));
+}
+
+#[test]
+fn the_only_upgraded_member_can_leave_if_a_replicator_that_stays_has_its_events() {
+    let mut nodes = cluster(&[InReplicator, InReplicator]);
+    let can_remove =
+        |nodes: &[NodeObservation]| ClusterHealth::new(nodes).history_replicas().can_remove(&[1]);
+    status(&mut nodes, 2).history = None;
+    assert!(can_remove(&nodes));
+    replicator(status(&mut nodes, 2)).first_index = 2;
+    assert!(!can_remove(&nodes));
+    replicator(status(&mut nodes, 2)).first_index = 1;
+    replicator(status(&mut nodes, 2)).cap = Some(raftlog_proto::v1::RetentionCap::default());
+    assert!(!can_remove(&nodes));
+}
+
+#[test]
 fn a_voter_that_has_copied_nothing_can_leave_without_a_whole_copy() {
     let mut nodes = cluster(&[Damaged, CopyStalled, CopyStalled]);
     status(&mut nodes, 2).history.as_mut().unwrap().kept = Some(KeptHistory::default());
@@ -79,7 +104,11 @@ fn a_voter_that_has_copied_nothing_can_leave_without_a_whole_copy() {
 fn an_empty_member_is_no_copy_of_a_history_that_is_still_in_the_logs() {
     let mut nodes = cluster(&[InLog, InLog]);
     for node in [1, 2] {
-        status(&mut nodes, node).history = None;
+        status(&mut nodes, node).history = Some(HistoryStatus {
+            state: InLog.into(),
+            node_first_index: 1,
+            ..HistoryStatus::default()
+        });
     }
     let empty = |status: &mut NodeStatus| {
         status.commit_index = 0;
@@ -159,7 +188,7 @@ fn each_member_gets_one_finding_and_advice_for_its_platform() {
     assert_eq!(
         notes(&health),
         [
-            "History is complete from index 1 on node 1; --retain-all keeps it",
+            "History is complete from index 1 on node 1; nothing is dropped",
             "1 of 3 members has the whole history",
             "History takes up to 32 MiB on a member: node 3 has sealed the operations up to 6 of 10 into 30 MiB of chunks, and the rest \
              is in logs"

@@ -4,21 +4,17 @@ use super::fixture::*;
 use crate::{ClusterHealth, RaftStatusView, WriteAvailability, member::MemberSpaceShortage};
 
 #[test]
-fn a_full_log_stops_an_old_leader_whose_other_followers_do_not_keep_up() {
-    for (git_commit, expected) in [
-        ("", WriteAvailability::NoSpace(Some(MemberSpaceShortage::Log))),
-        ("5ddadeb2", WriteAvailability::Available),
+fn a_full_log_stops_writes_only_if_the_leader_says_so() {
+    for (lacks_room, expected) in [
+        (true, WriteAvailability::NoSpace(Some(MemberSpaceShortage::Log))),
+        (false, WriteAvailability::Available),
     ] {
         let leader = changed(1, |status| {
-            status.git_commit = git_commit.to_owned();
+            status.lacks_room = lacks_room;
             status.progress = vec![contact(4, 20), contact(5, 20)];
         });
         let nodes = with([leader, changed(2, |status| status.log_full = true)]);
-        assert_eq!(
-            ClusterHealth::new(&nodes).writes(),
-            expected,
-            "a later leader says it itself"
-        );
+        assert_eq!(ClusterHealth::new(&nodes).writes(), expected);
     }
 }
 

@@ -445,7 +445,7 @@ impl AsyncRead for InboundConnection {
         };
         let is_first = self.frames.is_at_start() && matches!(self.transport, InboundTransport::Plain(_));
         if is_first && buffer.filled().get(before) == Some(&HANDSHAKE) {
-            let why = "TLS is off on this port: connect without TLS, or see --tls-clients and --tls-peers";
+            let why = "TLS is off on this port: connect without TLS, or give this server --tls-dir; see also --tls-clients and --tls-peers";
             self.report_handshake(&io::Error::other(why));
         }
         let bytes = buffer.filled().get(before..).unwrap_or_default();

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use hyper::service::Service;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -76,19 +77,46 @@ impl IdleConnectionState {
 }
 
 /// The timer for hyper's server of HTTP/1. It never expires, because hyper would count idle time towards its limit for headers. It only
-/// tells the connection when the server waits for headers: hyper holds a sleep for exactly that time, and uses the timer for nothing else.
+/// tells the connection when the server waits for headers: from hyper's request for a sleep until its call of the [service](Self::observe).
 #[derive(Debug, Clone, Default)]
 pub struct Http1HeaderReadTimer {
     /// Counts each beginning and each end of a wait, so it is odd during one.
     changes: Arc<AtomicU64>,
 }
 
-struct Http1HeaderWaitGuard(Http1HeaderReadTimer);
+impl Http1HeaderReadTimer {
+    /// The server that has this timer needs its service in this form.
+    pub fn observe<S>(self, service: S) -> Http1ObservedService<S> {
+        Http1ObservedService { timer: self, service }
+    }
+}
+
+/// A service whose calls end the wait of an [`Http1HeaderReadTimer`].
+pub struct Http1ObservedService<S> {
+    timer: Http1HeaderReadTimer,
+    service: S,
+}
+
+impl<R, S: Service<R>> Service<R> for Http1ObservedService<S> {
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = S::Future;
+
+    fn call(&self, request: R) -> S::Future {
+        let end_wait = |changes: u64| changes.next_multiple_of(2);
+        self.timer
+            .changes
+            .update(Ordering::Relaxed, Ordering::Relaxed, end_wait);
+        self.service.call(request)
+    }
+}
+
+struct EndlessSleep;
 
 impl hyper::rt::Timer for Http1HeaderReadTimer {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        self.changes.fetch_add(1, Ordering::Relaxed);
-        Box::pin(Http1HeaderWaitGuard(self.clone()))
+        self.changes.fetch_or(1, Ordering::Relaxed);
+        Box::pin(EndlessSleep)
     }
 
     fn sleep_until(&self, _: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
@@ -96,19 +124,13 @@ impl hyper::rt::Timer for Http1HeaderReadTimer {
     }
 }
 
-impl hyper::rt::Sleep for Http1HeaderWaitGuard {}
+impl hyper::rt::Sleep for EndlessSleep {}
 
-impl Future for Http1HeaderWaitGuard {
+impl Future for EndlessSleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
         Poll::Pending
-    }
-}
-
-impl Drop for Http1HeaderWaitGuard {
-    fn drop(&mut self) {
-        self.0.changes.fetch_add(1, Ordering::Relaxed);
     }
 }
 

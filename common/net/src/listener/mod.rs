@@ -9,6 +9,7 @@ mod handshakes;
 mod idle;
 mod secured;
 mod slots;
+mod sockets;
 mod transport;
 
 use std::convert::Infallible;
@@ -28,7 +29,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_tls::{PortAudience, TlsReloader};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
 use tokio_stream::Stream;
@@ -39,10 +40,11 @@ use raftlog_time::bucket::TokenBucket;
 pub use coalescing::CoalescingSocket;
 pub use connection::{CallerConnection, InboundConnection, mark_internal, mark_management};
 use handshakes::HandshakeFailureLog;
-pub use idle::Http1HeaderReadTimer;
+pub use idle::{Http1HeaderReadTimer, Http1ObservedService};
 pub use secured::ConnectionSecurity;
 use secured::PortSecurity;
 use slots::{ConnectionAcceptOutcome, ConnectionSlotTable, InboundConnectionId};
+pub use sockets::PortSockets;
 
 /// Each port may use a quarter of the file descriptors. A process has at most three ports, which leaves a quarter for its own connections
 /// and files.
@@ -132,17 +134,21 @@ impl ConnectionLimiter {
     }
 
     /// Limits the connections of `listener`. `port` is its name in metrics and log lines.
-    pub fn bound(&self, port: &'static str, listener: TcpListener) -> BoundedListener {
-        self.bound_with(0, port, listener)
+    pub fn bound(&self, port: &'static str, listener: impl Into<PortSockets>) -> BoundedListener {
+        self.bound_with(0, port, listener.into())
     }
 
     /// As [`Self::bound`], for a port that the cluster itself uses, and maybe clients as well. A part of the connections is reserved for
     /// the cluster. The services of the port tell by [`CallerConnection`] whose connection a call arrived on.
-    pub fn bound_with_reserve(&self, port: &'static str, listener: TcpListener) -> BoundedListener {
-        self.bound_with(self.max / RESERVE_DIVISOR, port, listener)
+    pub fn bound_with_reserve(
+        &self,
+        port: &'static str,
+        listener: impl Into<PortSockets>,
+    ) -> BoundedListener {
+        self.bound_with(self.max / RESERVE_DIVISOR, port, listener.into())
     }
 
-    fn bound_with(&self, reserved: usize, name: &'static str, listener: TcpListener) -> BoundedListener {
+    fn bound_with(&self, reserved: usize, name: &'static str, listener: PortSockets) -> BoundedListener {
         let label = PortMetricLabel { port: name };
         self.metrics.limit.get_or_create(&label).set(number(self.max));
         self.metrics.reserved.get_or_create(&label).set(number(reserved));
@@ -226,7 +232,7 @@ impl ListenerState {
 /// clients notice it and try another node.
 #[derive(Debug)]
 pub struct BoundedListener {
-    listener: TcpListener,
+    listener: PortSockets,
     name: &'static str,
     clients_max: usize,
     port: Arc<ListenerState>,
@@ -368,6 +374,7 @@ mod tests {
     use std::net::SocketAddr;
     use std::path::Path;
     use std::time::SystemTime;
+    use tokio::net::TcpListener;
 
     use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
     use raftlog_tls::{ClientCertIdentity, TlsFiles, TlsMode, TlsModes};

@@ -7,6 +7,7 @@
 pub mod grpc;
 pub mod loads;
 mod paced_body;
+mod progress;
 mod slots;
 mod tail;
 mod throttle;
@@ -14,5 +15,6 @@ mod throttle;
 pub use paced_body::{
     BackpressuredHttpBody, BackpressuredHttpBodyWriter, BudgetedWriteError, EVICT_AFTER, PIECE_BYTES,
 };
+pub use progress::progress_interval;
 pub use slots::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
 pub use tail::{EncodedLogTailBatch, LogTailCache, LogTailCachePool};

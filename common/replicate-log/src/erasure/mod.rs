@@ -8,10 +8,12 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::attributes::{
-    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, check_subject,
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, before_wildcard, check_subject,
+    meant_prefix,
 };
 use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
@@ -20,12 +22,14 @@ use thiserror::Error;
 
 use crate::LogOperation;
 use crate::expiry::ExpiryCutoffs;
+use crate::expiry::slips::{self, ProbableSlip};
 use crate::schedule::owning_subject;
 pub use mask::ErasureMask;
 pub use raftlog_application::ERASE_SUBJECT;
 
 /// The data of every tombstone.
 pub const TOMBSTONE_DATA: &[u8] = b"erased";
+const TOMBSTONE_HEADER: (&str, &str) = ("erased", "true");
 /// A leader rejects further erasures while this many wait for their pass, because replicators keep them in memory.
 pub const PENDING_MAX: u64 = 10_000;
 
@@ -45,7 +49,7 @@ pub struct ErasureSelection {
     pub from: u64,
     /// The last index of the range, which is before the erasure itself.
     pub through: u64,
-    /// From feature level 6 on: only operations from before this Unix time in microseconds. It matters if the range ends with a hole, in
+    /// Only operations from before this Unix time in microseconds. It matters if the range ends with a hole, in
     /// which the time has no index, and for settings of schedules, which also have to be due before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<u64>,
@@ -69,6 +73,17 @@ pub enum InvalidErasure {
     Reserved,
     #[error("the index {index} is not between 1 and {through}, where the erasure ends: check the index")]
     Index { index: u64, through: u64 },
+}
+
+/// A subject or prefix of a selection that resembles another prefix. It is a slip if only that one matches.
+#[derive(Debug)]
+pub struct ErasurePattern {
+    /// Selects what the text says.
+    pub given: ErasureSelection,
+    /// Selects the other prefix.
+    pub meant: ErasureSelection,
+    /// The error in that case.
+    pub slip: ProbableSlip,
 }
 
 impl ErasureSelection {
@@ -103,6 +118,17 @@ impl ErasureSelection {
             from: 1,
             through,
             before: None,
+        })
+    }
+
+    /// Selects exactly these operations; `None` if there are none.
+    pub fn of_indexes(indexes: impl IntoIterator<Item = u64>) -> Option<Self> {
+        let indexes = BTreeSet::from_iter(indexes);
+        Some(Self {
+            from: *indexes.first()?,
+            through: *indexes.last()?,
+            indexes,
+            ..Self::default()
         })
     }
 
@@ -145,6 +171,38 @@ impl ErasureSelection {
         self.subjects.contains(subject) || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
     }
 
+    /// Its subjects and prefixes that resemble a prefix which it does not select.
+    pub fn patterns(&self) -> Vec<ErasurePattern> {
+        let of_prefix = |text: &str| Self {
+            prefixes: [text.to_owned()].into(),
+            ..Self::default()
+        };
+        let of_subject = |text: &str| Self {
+            subjects: [text.to_owned()].into(),
+            ..Self::default()
+        };
+        let subjects = self
+            .subjects
+            .iter()
+            .filter_map(|text| Some((text, meant_prefix(text)?, of_subject(text))));
+        let prefixes = self
+            .prefixes
+            .iter()
+            .filter_map(|text| Some((text, before_wildcard(text)?, of_prefix(text))));
+        subjects
+            .chain(prefixes)
+            .filter(|(_, meant, _)| !self.prefixes.iter().any(|prefix| meant.starts_with(prefix)))
+            .map(|(text, meant, given)| ErasurePattern {
+                given,
+                meant: of_prefix(meant),
+                slip: ProbableSlip::UnmatchedPattern {
+                    given: text.clone(),
+                    meant: meant.to_owned(),
+                },
+            })
+            .collect()
+    }
+
     /// Whether its subjects or prefixes overlap a prefix that has ever expired.
     pub fn overlaps_expired(&self, cutoffs: &ExpiryCutoffs) -> bool {
         let of_subjects = self.subjects.iter().map(|it| cutoffs.of_subject(it));
@@ -178,9 +236,34 @@ impl ErasureSelection {
     }
 }
 
+/// Rejects a request that probably selects more than its author means, unless it has `force`. `now` is the time since 1970.
+pub fn check_slips(request: &v1::EraseRequest, now: Duration) -> Result<(), ProbableSlip> {
+    if request.force {
+        return Ok(());
+    }
+    for prefix in &request.prefixes {
+        slips::check_prefix(prefix)?;
+    }
+    // A client that extends a range over imports with the highest time has to have searched for them itself. The range of a dry run that has
+    // searched may include operations that have to stay.
+    let limit = if request.ignore_original_time {
+        time_limit(request)
+    } else {
+        request.before_micros
+    };
+    limit.map_or(Ok(()), |micros| {
+        slips::check_before(Duration::from_micros(micros), now)
+    })
+}
+
+/// The time before which a request selects. The highest is no limit: it only makes the erasure begin after its predecessor.
+pub fn time_limit(request: &v1::EraseRequest) -> Option<u64> {
+    request.before_micros.filter(|time| *time < u64::MAX)
+}
+
 /// The envelope of a tombstone with this valid subject.
 pub fn tombstone_envelope(subject: &str) -> EncodedSubjectAndHeaders {
-    EncodedSubjectAndHeaders::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
+    EncodedSubjectAndHeaders::new(subject, [TOMBSTONE_HEADER]).expect("the subject is that of an envelope")
 }
 
 /// Replaces the data and the headers of an operation by those of a tombstone.
@@ -196,5 +279,11 @@ impl LogOperation {
     pub fn erase(&mut self) {
         make_tombstone(&mut self.data, self.attributes.as_mut());
         self.is_erased = true;
+    }
+
+    /// Whether it has the data and the headers of a tombstone. A client may append such an operation too.
+    pub(crate) fn resembles_tombstone(&self) -> bool {
+        let has_header = |it: &OperationAttributes| it.envelope.headers().eq([TOMBSTONE_HEADER]);
+        self.data == TOMBSTONE_DATA && self.attributes.as_ref().is_none_or(has_header)
     }
 }

@@ -13,6 +13,38 @@ fn request(subjects: &[&str], prefixes: &[&str], indexes: &[u64]) -> v1::EraseRe
 }
 
 #[test]
+fn pattern_stands_for_the_prefix_before_its_wildcard_unless_that_is_selected() {
+    let meant = |subjects: &[&str], prefixes: &[&str]| -> Vec<String> {
+        let selection = ErasureSelection::from_request(&request(subjects, prefixes, &[])).unwrap();
+        selection
+            .patterns()
+            .into_iter()
+            .flat_map(|it| it.meant.prefixes)
+            .collect()
+    };
+    assert_eq!(
+        meant(&["*", "a/", "b.", "c/*/x", "d.>", "é/7*"], &["f/#", "g/**"]),
+        ["", "a/", "b.", "c/", "d.", "é/7", "f/", "g/"]
+    );
+    assert_eq!(meant(&["a/7", "a->b", "c#", "d/7/", "d/*"], &["d/"]), [""; 0]);
+}
+
+#[test]
+fn highest_time_is_no_limit_only_for_a_client_that_searches_for_imports() {
+    for ignore_original_time in [false, true] {
+        let request = v1::EraseRequest {
+            before_micros: Some(u64::MAX),
+            ignore_original_time,
+            ..request(&["a"], &[], &[])
+        };
+        assert_eq!(
+            check_slips(&request, Duration::ZERO).is_ok(),
+            ignore_original_time
+        );
+    }
+}
+
+#[test]
 fn bad_selections_are_refused() {
     use InvalidErasure::{Empty, EmptyText, Index, Reserved, Text, TooMany};
     for (request, expected) in [

@@ -48,21 +48,23 @@ impl HistoryRpc for ErasureRangeRequest {
     }
 }
 
-/// Asks for the operations that the schedules of an erasure have fired between its range and its `$erase` operation.
+/// Asks for the operations after the range of an erasure to which its schedules have copied their data.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LateFiringsRequest {
     /// The search begins here.
     pub from: OperationIndex,
-    /// The committed `$erase` operation.
+    /// It ends at this committed operation, which is the erasure or a later one.
+    pub to: OperationIndex,
+    /// The `$erase` operation.
     pub erasure: OperationIndex,
 }
 
 /// The response to a [`LateFiringsRequest`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct LateFiringsResponse {
-    /// The indexes of the fired operations, which fit into one erasure.
+    /// The indexes of the copies, which ascend and fit into one erasure.
     pub fired: Vec<u64>,
-    /// The search has to continue after this index, unless it is that of the erasure.
+    /// The search has to continue after this index, unless that is its end.
     pub through: OperationIndex,
 }
 
@@ -72,8 +74,8 @@ impl HistoryRpc for LateFiringsRequest {
     fn encode(&self) -> v1::HistoryQuestion {
         v1::HistoryQuestion {
             from_index: self.from.0,
-            to_index: self.erasure.0,
-            wanted: Some(Wanted::FiredBeforeErasure(true)),
+            to_index: self.to.0,
+            wanted: Some(Wanted::FiredBeforeErasure(self.erasure.0)),
             ..Default::default()
         }
     }
@@ -88,10 +90,76 @@ impl HistoryRpc for LateFiringsRequest {
 
     fn decode_response(&self, part: v1::HistoryPart) -> Option<Self::Response> {
         let through = OperationIndex(part.through_index);
-        (self.from..=self.erasure)
+        (self.from..=self.to)
             .contains(&through)
             .then_some(LateFiringsResponse {
                 fired: part.indexes,
+                through,
+            })
+    }
+}
+
+/// The operations that are old enough for an erasure by time, although its range leaves them out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AgedOperationKind {
+    /// Settings that are not due, and never will be, because they were cancelled or replaced.
+    WithdrawnSetting,
+    /// Later operations with an early header `original-time`.
+    OldImport,
+}
+
+/// Asks for such operations.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AgedOperationsRequest {
+    /// The request of the client.
+    pub erasure: v1::EraseRequest,
+    /// What to search for.
+    pub kind: AgedOperationKind,
+    /// The search begins here.
+    pub from: OperationIndex,
+    /// The search ends here, at the latest with the erasure's `through`.
+    pub to: OperationIndex,
+}
+
+/// The response to an [`AgedOperationsRequest`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct AgedOperationsResponse {
+    /// Ascending indexes, which fit into one erasure.
+    pub indexes: Vec<u64>,
+    /// The search has to continue after this index, unless it is the end of the range.
+    pub through: OperationIndex,
+}
+
+impl HistoryRpc for AgedOperationsRequest {
+    type Response = AgedOperationsResponse;
+
+    fn encode(&self) -> v1::HistoryQuestion {
+        let wanted = match self.kind {
+            AgedOperationKind::WithdrawnSetting => Wanted::WithdrawnSettings,
+            AgedOperationKind::OldImport => Wanted::OldImports,
+        };
+        v1::HistoryQuestion {
+            from_index: self.from.0,
+            to_index: self.to.0,
+            wanted: Some(wanted(self.erasure.clone())),
+            ..Default::default()
+        }
+    }
+
+    fn encode_response(response: Self::Response) -> v1::HistoryPart {
+        v1::HistoryPart {
+            through_index: response.through.0,
+            indexes: response.indexes,
+            ..Default::default()
+        }
+    }
+
+    fn decode_response(&self, part: v1::HistoryPart) -> Option<Self::Response> {
+        let through = OperationIndex(part.through_index);
+        (self.from..=self.to)
+            .contains(&through)
+            .then_some(AgedOperationsResponse {
+                indexes: part.indexes,
                 through,
             })
     }

@@ -19,8 +19,9 @@ use raftlog_time::UnixMicros;
 pub use copy::CopyOperationsRequest;
 pub use cutoffs::MemberCutoffsRequest;
 pub use erasure::{
-    ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest, ErasureRangeResponse,
-    LateFiringsRequest, LateFiringsResponse,
+    AgedOperationKind, AgedOperationsRequest, AgedOperationsResponse, ErasureProgressRequest,
+    ErasureProgressResponse, ErasureRangeRequest, ErasureRangeResponse, LateFiringsRequest,
+    LateFiringsResponse,
 };
 pub use schedules::{SCHEDULE_OUTCOMES_MAX, ScheduleOutcomesRequest};
 pub use search::{
@@ -58,6 +59,8 @@ pub enum AnyHistoryRequest {
     ErasureRange(ErasureRangeRequest),
     /// Finds the operations that erased schedules have fired.
     LateFirings(LateFiringsRequest),
+    /// Finds what the range of an erasure by time leaves out.
+    AgedOperations(AgedOperationsRequest),
     /// Reports the progress of an erasure.
     ErasureProgress(ErasureProgressRequest),
     /// Reports the cutoffs of expiry.
@@ -72,6 +75,14 @@ impl AnyHistoryRequest {
         let from = OperationIndex(message.from_index);
         let to = OperationIndex(message.to_index);
         let range = SubjectFilteredLogRange::decode(message.selection, from, to);
+        let aged = |erasure, kind| {
+            Self::AgedOperations(AgedOperationsRequest {
+                erasure,
+                kind,
+                from,
+                to,
+            })
+        };
         Some(match message.wanted? {
             Wanted::OperationsBytes(bytes) => {
                 Self::ReadMatches(FilteredLogReadRequest::decode(range?, bytes))
@@ -89,7 +100,13 @@ impl AnyHistoryRequest {
                 Self::ScheduleOutcomes(ScheduleOutcomesRequest::decode(operations)?)
             }
             Wanted::ErasureRange(erasure) => Self::ErasureRange(ErasureRangeRequest { erasure }),
-            Wanted::FiredBeforeErasure(_) => Self::LateFirings(LateFiringsRequest { from, erasure: to }),
+            Wanted::FiredBeforeErasure(erasure) => Self::LateFirings(LateFiringsRequest {
+                from,
+                to,
+                erasure: OperationIndex(erasure).min(to),
+            }),
+            Wanted::WithdrawnSettings(erasure) => aged(erasure, AgedOperationKind::WithdrawnSetting),
+            Wanted::OldImports(erasure) => aged(erasure, AgedOperationKind::OldImport),
             Wanted::Erasure(erasure) => Self::ErasureProgress(ErasureProgressRequest { erasure, commit: to }),
         })
     }

@@ -95,9 +95,10 @@ fn messages_keep_their_released_bytes() {
 
     let late = LateFiringsRequest {
         from: OperationIndex(2),
-        erasure: TO,
+        to: TO,
+        erasure: OperationIndex(7),
     };
-    check_request(&late, AnyHistoryRequest::LateFirings, b"\x08\x02\x10\x09\x60\x01");
+    check_request(&late, AnyHistoryRequest::LateFirings, b"\x08\x02\x10\x09\x60\x07");
     let response = LateFiringsResponse {
         fired: vec![4],
         through: THROUGH,

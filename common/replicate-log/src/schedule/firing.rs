@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders};
+use raftlog_application::attributes::{
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes,
+};
 use raftlog_application::entry::SubmissionOperations;
 use raftlog_raft::ids::OperationIndex;
 
@@ -21,7 +23,7 @@ pub(super) const FIRED_MARKER_BYTES_MAX: usize = 104;
 pub fn firing_of(operation: &LogOperation, cursor: Option<ScheduleCursor>) -> Option<ScheduleFiring> {
     let setting = ScheduleSetting::of(operation)?;
     let attributes = operation.attributes.as_ref()?;
-    let fired = fired_operations(&setting, &attributes.envelope, operation.index, cursor);
+    let fired = fired_operations(&setting, attributes, operation.index, cursor);
     let operations = fired.unwrap_or_else(|why| {
         let record = ScheduleRecord::Failed {
             setting: operation.index,
@@ -39,16 +41,19 @@ pub fn firing_of(operation: &LogOperation, cursor: Option<ScheduleCursor>) -> Op
 
 fn fired_operations(
     setting: &ScheduleSetting,
-    envelope: &EncodedSubjectAndHeaders,
+    attributes: &OperationAttributes,
     index: OperationIndex,
     cursor: Option<ScheduleCursor>,
 ) -> Result<SubmissionOperations, InvalidSchedule> {
+    let envelope = &attributes.envelope;
     let target = target_subject(envelope.subject())?;
     let wrapped = setting
         .headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
     let fired = fired_envelope(target, wrapped.chain(envelope.headers()), index)?;
+    // The index alone would not do, because a restored cluster uses it again for another setting.
+    let fired = fired.with_derived_id(&format!("{index}-{}-fired", attributes.time.0))?;
     let record = ScheduleRecord::Fired {
         setting: index,
         cursor,

@@ -66,6 +66,7 @@ fn a_setting_wraps_its_operation_until_it_fires() {
     assert_eq!(ScheduleCursor::of(&marker), Some(cursor(3)));
     let (envelope, data) = operations.next().unwrap();
     assert_eq!(envelope.subject(), "a#1");
+    assert_eq!(envelope.derived_id(), Some("7-1000-fired"));
     assert!(
         envelope
             .headers()

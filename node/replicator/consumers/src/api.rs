@@ -25,7 +25,7 @@ pub struct ConsumerApiCall {
     /// If the start of the request is "first" or a time: the result of the driver's search for that index in the log. The driver may leave
     /// it `None` until the core asks for it with [`ConsumerCallAdmission::StartNeeded`]. A failed search matters only if the core uses the start.
     ///
-    /// For a redelivery, it is the first index, or a rejection if no member keeps that operation.
+    /// For a redelivery, it is the subject's first operation from the given index on, or a rejection if there is none, or no member keeps that index.
     pub start: Option<Result<OperationIndex, ConsumerRejection>>,
 }
 
@@ -101,14 +101,6 @@ pub enum ConsumerRejection {
         "consumer {0} has a longer delay: declare it with update=true to shorten that, or use another name"
     )]
     LongerDelay(String),
-    /// The feature level does not permit this setting or command.
-    #[error(
-        "{0} needs feature level 5: upgrade all members, and see 'raftctl feature-level', or do without it"
-    )]
-    FeatureUnavailable(&'static str),
-    /// This feature of level 6 may not be used now. The node knows why, and words the error for the client.
-    #[error("{0} needs feature level 6, and no old archiver: see 'raftctl explain'")]
-    GateClosed(&'static str),
     /// A redelivery would have to open a queue.
     #[error(
         "consumer {0} has no room for another open queue: see 'raftctl consumer show {0}', and try again once some are done"
@@ -126,7 +118,7 @@ pub enum ConsumerRejection {
     /// No member has the operations from `from` on.
     #[error(
         "the operations from {from} on are needed, and the members keep only those from {first} on: to go on without them, give the \
-         consumer the start {first}, as in 'raftctl consumer reset NAME --start {first}'; --retain-all keeps all future operations"
+         consumer the start {first}, as in 'raftctl consumer reset NAME --start {first}'; remove the cap to keep all future operations"
     )]
     OutOfRange {
         /// The first operation that is needed.
@@ -139,6 +131,12 @@ pub enum ConsumerRejection {
         "the members keep only the operations from {0} on: redeliver from that index, or from a later one"
     )]
     NotRetained(OperationIndex),
+    /// The subject of a redelivery has no operation from this index on, except for tombstones.
+    #[error(
+        "the subject has no operation from index {0} on, so nothing can come again: check its spelling with 'raftctl subjects', or give a \
+         lower index"
+    )]
+    NothingToRedeliver(OperationIndex),
     /// A start or a redelivery is not above this cutoff.
     #[error(
         "operations that this would deliver have expired, through index {0}: begin after that index, or give the consumer the start 'first' \
@@ -157,14 +155,13 @@ impl ConsumerRejection {
     /// The reason for clients.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Invalid(_) => reason::INVALID_REQUEST,
+            Self::Invalid(_) | Self::NothingToRedeliver(_) => reason::INVALID_REQUEST,
             Self::Forbidden(_) | Self::OutsidePrefixes(_) => reason::FORBIDDEN,
             Self::NoSuchConsumer(_) => reason::NO_SUCH_CONSUMER,
             Self::OrderMismatch(_) | Self::FilterMismatch(_) | Self::LongerDelay(_) => {
                 reason::CONSUMER_DIFFERS
             }
             Self::TooManyQueues(_) => reason::NOT_APPLICABLE,
-            Self::FeatureUnavailable(_) | Self::GateClosed(_) => reason::FEATURE_UNAVAILABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,
             Self::OutOfRange { .. } | Self::NotRetained(_) | Self::Expired(_) => reason::OUT_OF_RANGE,

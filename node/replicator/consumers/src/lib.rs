@@ -46,8 +46,8 @@ mod worker_name;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::codec::LogDecodeError;
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTable;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
@@ -131,40 +131,16 @@ struct ConsumerContext {
     /// The node's latest request, until its review begins.
     expiry_request: Option<Arc<ExpiryReviewRequest>>,
     last_expiry_query: ExpiryQueryId,
-    /// `None` below feature level 5, where the node does not report the log time.
-    log_clock: Option<LogClock>,
-    /// Whether the features of level 6 may be used now.
-    gate: FeatureGate,
-    /// The wall clock at the latest call. Views use it while there is no log clock.
-    call_clock: LogClock,
+    /// The node reports the log time before each epoch.
+    log_clock: LogClock,
+    clock_corrections: ClockCorrections,
+    /// When the latest call arrived.
+    called_at: MonotonicTime,
     /// The effects that the next poll returns.
     effects: Vec<ConsumerEffect>,
 }
 
 impl ConsumerContext {
-    /// Whether the node reports the log time. It does so from feature level 5 on, so the formats and settings of that level may then be
-    /// stored.
-    fn has_log_clock(&self) -> bool {
-        self.log_clock.is_some()
-    }
-
-    /// Rejects a feature of level 6, unless it may be used now.
-    fn require_open_gate(&self, feature: &'static str) -> Result<(), ConsumerRejection> {
-        match self.gate {
-            FeatureGate::Open => Ok(()),
-            FeatureGate::Closed => Err(ConsumerRejection::GateClosed(feature)),
-        }
-    }
-
-    /// The number of places in the pool, or 0 while it is closed.
-    fn pool_size(&self) -> usize {
-        if self.gate.is_open() {
-            self.limits.pool_size
-        } else {
-            0
-        }
-    }
-
     fn next_generation(&mut self) -> ConsumerGeneration {
         self.last_generation += 1;
         ConsumerGeneration(self.last_generation)
@@ -204,9 +180,9 @@ impl ConsumerCore {
             cutoffs: Arc::default(),
             expiry_request: None,
             last_expiry_query: ExpiryQueryId::default(),
-            log_clock: None,
-            gate: FeatureGate::Closed,
-            call_clock: LogClock::default(),
+            log_clock: LogClock::default(),
+            clock_corrections: ClockCorrections::default(),
+            called_at: MonotonicTime::default(),
             effects: Vec::new(),
         };
         Self {
@@ -233,26 +209,27 @@ impl ConsumerCore {
                     self.epoch = Some(epoch);
                 }
             }
-            (ConsumersControl::LogTime(reported, gate), epoch) => {
-                self.context.gate = gate;
-                self.context.log_clock = Some(LogClock {
+            (ConsumersControl::LogTime(reported), epoch) => {
+                self.context.log_clock = LogClock {
                     reported,
                     reported_at: now,
-                });
+                };
                 if let Some(epoch) = epoch {
                     epoch.log_time_reported(&self.context);
                 }
             }
+            (ConsumersControl::ClockCorrections(corrections), _) => {
+                self.context.clock_corrections = *corrections;
+            }
             (ConsumersControl::End, _) => {
                 self.end_epoch();
-                self.context.log_clock = None;
+                self.context.clock_corrections = ClockCorrections::default();
                 self.context.expiry_request = None;
-                self.context.gate = FeatureGate::Closed;
             }
             (ConsumersControl::ReviewExpiry(request), _) => self.context.expiry_request = Some(request),
             (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(&mut self.context),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
-            (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(&self.context),
+            (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(),
             (ConsumersControl::SchedulesSettled(_), _) | (_, None) => {}
         }
         Ok(())
@@ -266,12 +243,12 @@ impl ConsumerCore {
         std::mem::take(&mut self.loaded)
     }
 
-    /// Prepares a clean stop of this process. From feature level 5 on, the epoch stores progress and leases as for a handover, although the
-    /// node has not asked for that. The driver goes on until [`Self::has_stopped`].
+    /// Prepares a clean stop of this process. The epoch stores progress and leases as for a handover, although the node has not asked for
+    /// that. The driver goes on until [`Self::has_stopped`].
     pub fn stop(&mut self) {
         self.is_stopping = true;
-        if let Some(epoch) = self.epoch.as_mut().filter(|_| self.context.has_log_clock()) {
-            epoch.stop(&self.context);
+        if let Some(epoch) = &mut self.epoch {
+            epoch.stop();
         }
     }
 
@@ -320,7 +297,7 @@ impl ConsumerCore {
     /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
     pub fn uncommitted(&self, name: &str) -> Option<stored::StoredConsumer> {
         let consumer = self.epoch.as_ref()?.consumer(name)?;
-        Some(StoredConsumerView::of(consumer).with_dormant_rows(&self.context))
+        Some(StoredConsumerView::of(consumer).with_dormant_rows())
     }
 
     /// Whether a consumer has sent a part of a round of checkpoints, and not the last. The simulator checks rounds with it.
@@ -336,10 +313,7 @@ impl ConsumerCore {
         id: ConsumerCallId,
         call: ConsumerApiCall,
     ) -> ConsumerCallAdmission {
-        self.context.call_clock = LogClock {
-            reported: call.time,
-            reported_at: now,
-        };
+        self.context.called_at = now;
         let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
             self.context.respond(id, Err(ConsumerRejection::NotLeading));
             return ConsumerCallAdmission::Accepted;

@@ -67,12 +67,6 @@ impl DeliveryLimits {
         }
     }
 
-    /// The name of a limit that is set.
-    pub(crate) fn first_name(self) -> Option<&'static str> {
-        let leases = self.max_leases.map(|_| "max_leases");
-        leases.or(self.max_rate.map(|_| "max_rate"))
-    }
-
     pub(crate) fn has_any(self) -> bool {
         self != Self::default()
     }
@@ -227,7 +221,7 @@ impl ValidatedConsumerSettings {
         self.is_paused
     }
 
-    /// The name of something that is set here and needs feature level 5, because version 0.3.0 does not know it.
+    /// The name of something that is set here and needs feature level 5. A restore derives its level from that.
     pub fn gated_feature(&self) -> Option<&'static str> {
         if self.attempt_timeout.is_some() {
             Some("attempt_timeout")

@@ -19,6 +19,7 @@ mod execution;
 mod parking;
 mod runtime;
 pub mod scheduler;
+mod server_operations;
 mod snapshot_header;
 
 pub use config::{ExecutionConfig, ExecutorPlacement};

@@ -42,7 +42,7 @@ impl ExecutorKind {
 
     fn byte(self) -> u8 {
         match self {
-            // Version 0.2.0 rejects a byte that it does not know.
+            // Neither has a state, and stored snapshots have the same byte for both.
             Self::Log | Self::None => 1,
             Self::Http => 2,
             Self::Exec => 3,

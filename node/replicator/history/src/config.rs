@@ -4,8 +4,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use raftlog_raft::ids::NodeNumber;
-
-use crate::log::retention::RetentionLimits;
+use raftlog_replicate_log::RetentionCap;
 
 /// Settings of a [`ReplicatorLog`](crate::ReplicatorLog).
 #[derive(Debug, Clone)]
@@ -23,17 +22,13 @@ pub struct ReplicatorLogConfig {
     pub write_delay: Duration,
     /// Interval between attempts to write to a full disk.
     pub full_disk_delay: Duration,
-    /// Limit for operations that are not executed, in bytes of the log on disk, beyond the segment with the
+    /// With a cap: limit for operations that are not executed, in bytes of the log on disk, beyond the segment with the
     /// first of them. Above it, the replicator takes nothing from the node while the executor has work.
-    /// `None`: three segments. If only the leader's replicator executes, the logs of the nodes are the limit.
+    /// `None`: three segments, at their size before sealing. If only the leader's replicator executes, the logs of the nodes are the limit.
     pub unexecuted_bytes_max: Option<u64>,
-    /// How much of the log is kept for clients that watch, after neither the node nor the replicator needs
-    /// it. On a full disk, nothing is kept for them.
-    pub retention: RetentionLimits,
-    /// No operation is dropped, whatever the limits say, and no snapshot replaces operations of the log.
-    pub retain_all: bool,
-    /// How much is kept if `retention` has no limit, in bytes, rounded up to whole segments. `None`: a quarter
-    /// of the volume, at most 4 GiB.
+    /// How much of the history is kept, once neither the node nor the replicator needs it. `None`: all of it.
+    pub cap: Option<RetentionCap>,
+    /// The size of a cap that names no limit, in bytes. `None`: a quarter of the volume, at most 4 GiB.
     pub trailing_bytes: Option<u64>,
     /// Size of a segment of the log, in bytes. `None`: depends on the size of the volume.
     pub segment_bytes: Option<u64>,
@@ -56,8 +51,7 @@ impl ReplicatorLogConfig {
             write_delay: Duration::from_millis(100),
             full_disk_delay: Duration::from_secs(1),
             unexecuted_bytes_max: None,
-            retention: RetentionLimits::default(),
-            retain_all: false,
+            cap: None,
             trailing_bytes: None,
             segment_bytes: None,
             chunk_operations: NonZeroU64::MAX,

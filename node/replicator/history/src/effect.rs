@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::expiry::UnfinishedExpiry;
 use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId, WalAppendTicket};
+use raftlog_time::UnixMicros;
 use thiserror::Error;
 
 use crate::log::chunks::DamagedChunk;
@@ -127,10 +129,28 @@ pub enum LogStorageNotice {
         /// The chunk and its problem.
         damaged: DamagedChunk,
     },
-    /// The replicator keeps all operations only because it has promised that.
-    PromiseHolds {
+    /// The replicator keeps all operations despite its cap, because its node has `--retain-all`.
+    CapOverruled {
         /// The replicator's node.
         node: NodeNumber,
+    },
+    /// A pending schedule keeps the cap from dropping operations.
+    ScheduleHeld {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The index of its setting.
+        setting: OperationIndex,
+    },
+    /// The second age of a rule has taken operations that a consumer had not finished.
+    UnfinishedExpired {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The operations.
+        unfinished: UnfinishedExpiry,
+        /// The cutoff that has passed them.
+        through: OperationIndex,
+        /// When it did.
+        time: UnixMicros,
     },
     /// The disk is full, or has room again.
     DiskFull {
@@ -166,12 +186,36 @@ impl fmt::Display for LogStorageNotice {
                 "Node {node}: the replicator's file {file} has erased data, which it erases again"
             ),
             Self::Damaged { node, damaged } => write!(f, "Node {node}: {damaged}"),
-            Self::PromiseHolds { node } => write!(
+            Self::CapOverruled { node } => write!(
                 f,
-                "Node {node}: its replicator keeps every operation despite its flags, because the node has --retain-all and no other \
-                 copy; it compresses no more, and has no reserve for a full disk: give the replicator --retain-all, or give both \
-                 --retain-all=false to drop old operations"
+                "Node {node}: its replicator keeps every operation despite its flags, because the node has --retain-all: remove the cap, \
+                 or give the node --retain-all=false to drop old operations"
             ),
+            Self::ScheduleHeld { node, setting } => write!(
+                f,
+                "Node {node}: despite its cap, its replicator drops and compresses nothing from index {setting} on, as long as the \
+                 schedule there is pending: remove the cap, or cancel the schedules in 'raftctl schedule list'"
+            ),
+            Self::UnfinishedExpired {
+                node,
+                unfinished,
+                through,
+                ..
+            } => {
+                let (whose, advice) = match &unfinished.consumer {
+                    Some(name) => (
+                        format!("consumer {name}"),
+                        format!("raftctl consumer show {name}"),
+                    ),
+                    None => ("further consumers".to_owned(), "raftctl consumer list".to_owned()),
+                };
+                write!(
+                    f,
+                    "Node {node}: the second age of the prefix {:?} expires {} unfinished operations of {whose}, through index {through}; \
+                     see '{advice}' for the cause of the backlog",
+                    unfinished.prefix, unfinished.operations
+                )
+            }
             Self::DiskFull { node, full: true } => {
                 write!(
                     f,

@@ -36,6 +36,6 @@ pub use log::reader::ReplicatorLogReader;
 pub use log::record::OperationRecord;
 pub use log::recovery::open;
 pub use log::request::DiskReadPurpose;
-pub use log::retention::RetentionLimits;
+pub use log::retention::age_tick_interval;
 pub use log::writing::WalWriteState;
 pub use log::{CHUNK_CHECK_INTERVAL, ReplicatorLog};

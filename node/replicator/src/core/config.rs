@@ -11,7 +11,9 @@ pub struct ReplicatorCoreConfig {
     pub log: ReplicatorLogConfig,
     /// The settings of execution.
     pub execution: ExecutionConfig,
-    /// With a log that retains all operations, a new state machine starts from the newest snapshot instead of the first operation.
+    /// The replicator has an explicit `--retain-all`, as a flag or in its directory.
+    pub retain_all: bool,
+    /// With a log that keeps its history, a new state machine starts from the newest snapshot instead of the first operation.
     pub starts_from_snapshot: bool,
     /// The TCP port at which clients reach this replicator; 0 if there is none.
     pub client_port: u16,
@@ -19,7 +21,7 @@ pub struct ReplicatorCoreConfig {
     pub fetches_max: usize,
     /// Maximum number of reads that wait for their read index. Further reads are rejected.
     pub read_indexes_max: usize,
-    /// Maximum size of the node's messages that an event store defers on a full disk. It has to exceed the node's window of about 5 MiB,
+    /// Maximum size of the node's messages that are deferred on a full disk. It has to exceed the node's window of about 5 MiB,
     /// whose operations take more memory once they are decoded.
     pub deferred_bytes_max: usize,
 }
@@ -30,6 +32,7 @@ impl ReplicatorCoreConfig {
         Self {
             log: ReplicatorLogConfig::new(node),
             execution: ExecutionConfig::new(node),
+            retain_all: false,
             starts_from_snapshot: false,
             client_port: 0,
             fetches_max: 192,

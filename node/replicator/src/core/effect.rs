@@ -12,6 +12,7 @@ use raftlog_history::{
     TooManyPendingError,
 };
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
     LogOperation, OperationPosition, ParkedOperationsReport, ReplicatorPosition, ReplicatorProgress,
     ReplicatorStreamId, StateMachineOutputBatch,
@@ -180,6 +181,9 @@ pub enum NodeStreamRejection {
         /// The number of the replicator's own node.
         ours: NodeNumber,
     },
+    /// The node has another version.
+    #[error(transparent)]
+    OtherVersion(VersionMismatch),
     /// The node violated the protocol.
     #[error("node {node} broke the ReplicateLog protocol: {what}")]
     Protocol {
@@ -197,6 +201,12 @@ pub enum NodeStreamRejection {
     /// The executor has lost its state.
     #[error(transparent)]
     NeedsState(ExecutorStateLostError),
+    /// The executor needs a snapshot, which the node learns from the position on the next stream.
+    #[error("the executor goes on from a snapshot that covers operation {index}")]
+    NeedsSnapshot {
+        /// An operation that the executor cannot get from the log, or only after a long time.
+        index: OperationIndex,
+    },
     /// The executor failed to restore a snapshot.
     #[error("the executor did not restore the snapshot: {why}")]
     NotRestored {

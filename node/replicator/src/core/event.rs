@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use raftlog_executors::ExecutorEvent;
 use raftlog_history::ChunkCompressionResult;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
 use raftlog_storage::{DiskError, DiskOpId, DiskOpOutcome};
 use raftlog_time::UnixMicros;
@@ -27,6 +28,8 @@ pub enum ReplicatorCoreEvent {
         /// The node's first message.
         hello: NodeHandshake,
     },
+    /// The driver has rejected the call of a node, which has another version.
+    NodeOfOtherVersion(VersionMismatch),
     /// The node sent another message. [`ToReplicator::ResultsWanted`] is for the driver: the core ignores it.
     Received {
         /// The stream that the message came on.
@@ -76,7 +79,7 @@ pub enum ReplicatorCoreEvent {
         /// The request.
         id: ReadIndexId,
     },
-    /// The current time. [`RetentionLimits::tick_interval`](raftlog_history::RetentionLimits::tick_interval) is the interval at
+    /// The current time. [`raftlog_history::age_tick_interval`] is the interval at
     /// which the core needs it. It affects only the age of operations, and may differ after a restart.
     Tick {
         /// Milliseconds since 1970.

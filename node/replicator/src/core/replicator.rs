@@ -17,7 +17,7 @@ use raftlog_history::{
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest};
 use raftlog_replicate_log::{
     CopiedOperations, ErasureProgress, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition,
     ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
@@ -31,8 +31,12 @@ use super::node_stream::NodeConnectionState;
 use super::node_stream::admission::NodeAdmissionCheck;
 use super::node_stream::deferred::DeferredNodeMessages;
 use super::node_stream::feed::FeedRejection;
+use super::node_stream::incoming::IncomingSnapshot;
 use super::requests::{PendingOperationFetches, ReadIndexWaiters};
 use super::status::{ReplicatorCoreStatus, ReplicatorReadiness};
+
+/// A state machine that is further behind its node's snapshot restores that, so that its restart does not take longer as the history grows.
+const REPLAYED_OPERATIONS_MAX: u64 = 1_000_000;
 
 /// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
@@ -50,6 +54,12 @@ pub struct ReplicatorCore {
     /// Nothing is executed until the node has restored its newest snapshot, or says that none follows. The rules of a state machine may
     /// have changed since the operations before that snapshot, so applying them again could give another state than other members have.
     awaits_snapshot: bool,
+    /// The [lacking operation](Self::lacking_operation) that the position on the node's stream names.
+    announced_lacking: Option<OperationIndex>,
+    /// The last [`ToReplicator::StateSnapshot`] on the node's stream.
+    state_snapshot: OperationIndex,
+    /// From the last [`ToReplicator::Start`]; 0 with an explicit `--retain-all`, whose executor gets every operation.
+    new_member_after: OperationIndex,
     effects: Vec<ReplicatorCoreEffect>,
 }
 
@@ -77,12 +87,16 @@ impl ReplicatorCore {
         if log.commit().index > OperationIndex(0) {
             log.finish_commit(&mut effects);
         }
+        // With a cap, a snapshot may replace the log, and no start message follows that would end the wait.
         let awaits_snapshot = config.starts_from_snapshot
-            && log.retains_all()
+            && config.log.cap.is_none()
             && config.execution.executor.has_state()
             && state.executed.index <= log.base().index;
         Ok(Self {
             awaits_snapshot,
+            announced_lacking: None,
+            state_snapshot: OperationIndex(0),
+            new_member_after: OperationIndex(0),
             pairing,
             log,
             execution: ExecutionCore::new(config.execution.clone(), state.executed, state.mark),
@@ -109,6 +123,13 @@ impl ReplicatorCore {
         }
         match event {
             ReplicatorCoreEvent::NodeOpened { stream, hello } => self.node_opened(stream, &hello),
+            ReplicatorCoreEvent::NodeOfOtherVersion(mismatch) => {
+                if self.link.met_other_version(&mismatch) {
+                    self.notice(ReplicatorNotice::Rejected(NodeStreamRejection::OtherVersion(
+                        mismatch,
+                    )));
+                }
+            }
             // The stream has ended or was replaced.
             ReplicatorCoreEvent::Received { stream, .. } | ReplicatorCoreEvent::NodeClosed { stream }
                 if self.link.stream() != Some(stream) => {}
@@ -194,7 +215,7 @@ impl ReplicatorCore {
 
     /// Whether the core takes more messages from the node. It does not while too much waits for the disk or
     /// the executor, or while a complete snapshot waits. Until then, messages stay in the stream, whose flow
-    /// control stops the node. An event store with a full disk takes them nevertheless, and defers the operations.
+    /// control stops the node. A replicator that keeps its history takes them on a full disk nevertheless, and defers the operations.
     pub fn accepts_feed(&self) -> bool {
         if self.is_deferring() {
             self.deferred.bytes() < self.config.deferred_bytes_max
@@ -205,9 +226,8 @@ impl ReplicatorCore {
 
     fn is_deferring(&self) -> bool {
         let lacks_space = self.log.is_disk_full() && !self.log.has_room();
-        let is_event_store = self.log.retains_all() && self.config.execution.executor == ExecutorKind::None;
         let takes_snapshot = self.log.is_installing() || self.link.incoming().is_some();
-        !self.deferred.is_empty() || (lacks_space && is_event_store && !takes_snapshot)
+        !self.deferred.is_empty() || (lacks_space && self.log.keeps_history() && !takes_snapshot)
     }
 
     fn can_apply_messages(&self) -> bool {
@@ -216,7 +236,8 @@ impl ReplicatorCore {
             .link
             .incoming()
             .is_none_or(|snapshot| snapshot.takes_chunk(is_checked));
-        self.log.has_room() && takes_chunk && self.parking.takes_chunk() && !self.waits_for_executor()
+        let has_room = self.log.has_room() && self.link.later_beginning().is_none();
+        has_room && takes_chunk && self.parking.takes_chunk() && !self.waits_for_executor()
     }
 
     /// The cluster of this replicator; absent until it has met a node.
@@ -227,6 +248,12 @@ impl ReplicatorCore {
     /// The stream of the node whose messages count now.
     pub fn stream(&self) -> Option<ReplicatorStreamId> {
         self.link.stream()
+    }
+
+    /// The cluster's feature level, if it is known to cover all committed operations. The directory does not record it, so it is unknown
+    /// until the node has told it to this process, and again once operations are copied from other members.
+    pub fn feature_level(&self) -> Option<FeatureLevel> {
+        self.link.feature_level
     }
 
     /// How far the erasures are applied to the files.
@@ -259,6 +286,15 @@ impl ReplicatorCore {
         &self.parking
     }
 
+    /// Tells a review of expiry which parked operations hold its rules back.
+    pub fn add_parked_to(&self, request: &mut ExpiryReviewRequest) {
+        for rule in request.rules.iter() {
+            if let Some(first) = self.parking.first_with_prefix(rule.prefix()) {
+                request.first_parked.insert(rule.prefix().to_owned(), first);
+            }
+        }
+    }
+
     /// The position that a node receives when it connects.
     pub fn position(&self) -> ReplicatorPosition {
         let first = self.log.first_index();
@@ -277,12 +313,12 @@ impl ReplicatorCore {
             needs_state: self.execution.needs_state(),
             on_leader: self.execution.is_on_leader(),
             client_port: self.config.client_port,
-            feature_level: FeatureLevel::LATEST,
             executes_all: self.config.execution.parks && !self.execution.is_on_leader(),
-            awaits_snapshot: self.awaits_snapshot,
-            has_promised: self.log.has_promised(),
-            directory_level: Some(self.log.durable_state().feature_level()),
-            retain_all: self.config.log.retain_all,
+            awaits_snapshot: self.wants_snapshot(),
+            lacking_operation: self.lacking_operation(),
+            directory_level: self.log.durable_state().feature_level(),
+            cap: self.config.log.cap,
+            base: self.log.base(),
         }
     }
 
@@ -301,6 +337,11 @@ impl ReplicatorCore {
             parking_version: self.parking.version(),
             last_output: self.execution.last_output(),
             history: self.log.kept_history(),
+            wanted_snapshot: if self.config.execution.executor.has_state() {
+                self.log.expirable_through()
+            } else {
+                OperationIndex(0)
+            },
         }
     }
 
@@ -330,10 +371,11 @@ impl ReplicatorCore {
             member: position.member_id,
             connected: self.link.stream().map(|_| self.config.log.node),
             compacted_through: self.log.dropped(),
-            before_first: writing.durable_base(),
+            before_first: self.log.before_first(),
+            held_schedule: self.log.held_schedule(),
             history_room_bytes: compaction.room_bytes(),
             history_cut_short: compaction.is_cut_short(),
-            retain_all: self.log.retains_all(),
+            retain_all: self.log.keeps_history(),
             first_index: position.first_index,
             last: position.last,
             commit: position.commit,
@@ -426,11 +468,15 @@ impl ReplicatorCore {
         self.execution
             .fetch_outputs(self.log.commit().index, &mut self.effects);
         self.execute_more();
-        if let Some(index) = self.execution.needed_expired_operation() {
+        if let Some(index) = self.execution.needed_expired_operation()
+            && !self.config.starts_from_snapshot
+        {
             return self.end(ReplicatorCoreEffect::Fatal(format!(
-                "the executor {} needs operation {index}, which has expired: start this replicator with --executor none",
-self.config.execution.executor)));
+                "the state machine needs operation {index}, which has expired, and --replay rules out a snapshot: start the replicator \
+                 without --replay"
+            )));
         }
+        self.request_snapshot_when_needed();
         self.install_when_idle();
         // Execution does not affect readiness, even if operations are held back for the executor.
         if self.waits_for_executor() {
@@ -440,6 +486,7 @@ self.config.execution.executor)));
             self.log.compact_when_due(self.final_executed());
         }
         if self.phase == ReplicatorPhase::Running {
+            self.limit_holes();
             self.log.seal_when_due(&mut self.effects);
         }
         let state = self.durable_state();
@@ -455,6 +502,9 @@ self.config.execution.executor)));
         let on_disk = self.log.writing().durable_executed();
         let kept = self.log.compaction().snapshot_kept();
         self.link.serve_snapshot_request(&mut self.effects, |effects| {
+            if self.parking.is_searching_copies() {
+                return None;
+            }
             let (position, state) =
                 self.execution
                     .snapshot(on_disk, kept, &mut self.log.reader(), effects)?;
@@ -469,6 +519,81 @@ self.config.execution.executor)));
         {
             self.end(ReplicatorCoreEffect::Stopped);
         }
+    }
+
+    /// Lets expiry make holes only of operations that the executor will not need again.
+    fn limit_holes(&mut self) {
+        if self.cutoffs().is_empty() {
+            return;
+        }
+        let executed = if self.log.is_disk_full() {
+            // The executed index may wait for the space that expiry frees. If a crash loses it, the executor passes over the holes.
+            self.execution.final_executed(self.execution.executed()).index
+        } else {
+            self.final_executed()
+        };
+        plant!(HoleBeforeExecution, let executed = OperationIndex::MAX);
+        let mut through = executed.min(self.parking.holes_through(self.log.expiry().cutoffs()));
+        plant!(HoleBeforeSnapshot, return self.log.allow_holes_through(through));
+        if self.config.execution.executor.has_state() {
+            through = through.min(self.state_snapshot);
+        }
+        self.log.allow_holes_through(through);
+    }
+
+    /// An operation that the executor needs, and that only a snapshot can replace: a state machine has met a hole, or a parked operation
+    /// has no copy. The log has to continue that snapshot.
+    fn lacking_operation(&self) -> Option<OperationIndex> {
+        let lacking = self
+            .execution
+            .needed_expired_operation()
+            .or(self.parking.needed_snapshot())?;
+        Some(lacking.max(self.log.base().index))
+    }
+
+    fn wants_snapshot(&self) -> bool {
+        self.awaits_snapshot || self.lacking_operation().is_some()
+    }
+
+    /// Closes the stream if the executor has come to need a snapshot. The node learns that from the position on the next stream.
+    fn request_snapshot_when_needed(&mut self) {
+        if self.link.incoming().is_some() || self.log.is_installing() {
+            return;
+        }
+        let lacking = self.lacking_operation();
+        if std::mem::replace(&mut self.announced_lacking, lacking) != lacking
+            && let Some(index) = lacking
+        {
+            return self.close_stream(NodeStreamRejection::NeedsSnapshot { index });
+        }
+        let index = self.state_snapshot;
+        let is_far_behind = index.since(self.execution.executed().index) > REPLAYED_OPERATIONS_MAX
+            && self.execution.applied() == Some(self.execution.executed().index);
+        if is_far_behind
+            && self.config.log.cap.is_none()
+            && self.config.starts_from_snapshot
+            && !self.config.retain_all
+            && !self.wants_snapshot()
+        {
+            self.awaits_snapshot = true;
+            self.close_stream(NodeStreamRejection::NeedsSnapshot { index });
+        }
+    }
+
+    /// The node has no snapshot that replaces the [lacking operation](Self::lacking_operation), and expects none.
+    fn no_snapshot_helps(&mut self) -> Result<(), FeedRejection> {
+        if self.announced_lacking.is_none() || self.announced_lacking != self.lacking_operation() {
+            return Ok(());
+        }
+        if let Some(index) = self.execution.needed_expired_operation() {
+            return Err(FeedRejection::Fatal(format!(
+                "the state machine needs operation {index}, which has expired, and no snapshot of a state machine covers it: a state \
+                 machine cannot be added once operations have expired; start the replicator with its earlier executor, or with \
+                 --executor none"
+            )));
+        }
+        self.parking.give_up_missing_copies();
+        Ok(())
     }
 
     fn advance_parking(&mut self) {
@@ -566,7 +691,10 @@ self.config.execution.executor)));
         match message {
             ToReplicator::Feed { .. } | ToReplicator::Copied(_) => self.is_deferring(),
             // These depend on no earlier operation, and neither do the messages that the driver handles itself.
-            ToReplicator::Cutoffs(_) | ToReplicator::ReadIndexResponse { .. } => false,
+            ToReplicator::Cutoffs(_)
+            | ToReplicator::ReadIndexResponse { .. }
+            | ToReplicator::TakeSnapshot { .. }
+            | ToReplicator::StateSnapshot(_) => false,
             _ => !self.deferred.is_empty(),
         }
     }
@@ -608,8 +736,20 @@ self.config.execution.executor)));
                 commit,
                 attributes_from,
                 snapshot_follows,
+                new_member_after,
             } => {
                 self.awaits_snapshot &= snapshot_follows;
+                if !snapshot_follows
+                    && matches!(
+                        action,
+                        ReplicatorStartAction::ResumeFrom(_) | ReplicatorStartAction::TruncateTo(_)
+                    )
+                {
+                    self.no_snapshot_helps()?;
+                }
+                if !self.config.retain_all {
+                    self.new_member_after = new_member_after;
+                }
                 self.start(action, commit)?;
                 self.log.attributes_announced(attributes_from);
             }
@@ -660,9 +800,9 @@ self.config.execution.executor)));
                 }
             }
             // The driver handles these itself.
-            ToReplicator::ResultsWanted { .. }
-            | ToReplicator::Consumers(_)
-            | ToReplicator::RejectOldArchivers => {}
+            ToReplicator::ResultsWanted { .. } | ToReplicator::Consumers(_) => {}
+            ToReplicator::FeatureLevel(level) => self.set_feature_level(Some(level)),
+            ToReplicator::StateSnapshot(index) => self.state_snapshot = index,
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
             ToReplicator::Copied(copied) => self.append_copied(&copied)?,
             ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
@@ -677,7 +817,14 @@ self.config.execution.executor)));
         Ok(())
     }
 
+    fn set_feature_level(&mut self, level: Option<FeatureLevel>) {
+        self.link.feature_level = level;
+        self.execution.set_feature_level(level);
+    }
+
     fn append_copied(&mut self, copied: &CopiedOperations) -> Result<(), FeedRejection> {
+        // They may follow a raise that the node's own log does not have yet.
+        self.set_feature_level(None);
         let committed = self.log.commit().index;
         let mut operations = copied
             .unpack()
@@ -709,6 +856,9 @@ self.config.execution.executor)));
     }
 
     fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), FeedRejection> {
+        if offset == 0 && self.config.execution.executor.has_state() && ExecutorKind::is_stateless(data) {
+            self.no_snapshot_helps()?;
+        }
         let applied = self.execution.applied();
         let cluster = self.pairing.cluster();
         let commit = self.log.commit().index;
@@ -734,7 +884,7 @@ self.config.execution.executor)));
             return Err(FeedRejection::Protocol(anyhow!(what)));
         }
         self.parking.abandon_snapshot();
-        let needs_state = self.execution.needs_state() || self.awaits_snapshot;
+        let needs_state = self.execution.needs_state() || self.wants_snapshot();
         self.link.start(
             action,
             commit,
@@ -747,12 +897,6 @@ self.config.execution.executor)));
         if let ReplicatorStartAction::WaitUntil(until) = action {
             let node = self.config.log.node;
             self.notice(ReplicatorNotice::Waiting { node, until });
-        }
-        if let ReplicatorStartAction::BeginAfter(position) = action {
-            self.log
-                .install(position, &self.durable_state(), &mut self.effects);
-            // No state comes with the position. A state machine reports its own again, and then gets a snapshot.
-            self.reattach_state_machine();
         }
         // The agreed index belongs to the stream, so it is read before `check_executor_state`, which may close the stream.
         let agreed = self.link.agreed();
@@ -808,11 +952,13 @@ self.config.execution.executor)));
 
     /// Advances the commit index to `index`, if that is higher.
     fn commit_to(&mut self, index: OperationIndex) {
-        if index <= self.log.commit().index {
+        let before = self.log.commit().index;
+        if index <= before {
             return;
         }
-        self.log.commit_to(index);
-        self.execution.skip_restored(&self.log);
+        self.log.commit_to(index, &mut self.effects);
+        self.execution
+            .skip_executed_elsewhere(before, self.new_member_after, &self.log.reader());
         self.adopt_when_known();
         self.log.finish_commit(&mut self.effects);
         self.execute_more();
@@ -826,6 +972,7 @@ self.config.execution.executor)));
         self.read_indexes.node_disconnected(&mut self.effects);
         self.link.close(&mut self.effects);
         self.deferred = DeferredNodeMessages::default();
+        self.state_snapshot = OperationIndex(0);
         self.execution.node_disconnected(&mut self.effects);
         self.parking.node_disconnected();
         self.parking.follow(&mut self.execution, &mut self.effects);
@@ -923,6 +1070,7 @@ self.config.execution.executor)));
     fn is_restoring(&self) -> bool {
         let incoming = self.link.incoming();
         self.log.is_installing()
+            || self.link.later_beginning().is_some()
             || incoming.is_some_and(|snapshot| snapshot.is_complete() || snapshot.restore().is_some())
     }
 
@@ -931,18 +1079,28 @@ self.config.execution.executor)));
         self.link.has_complete_snapshot() && !self.execution.is_idle()
     }
 
-    /// The position of a complete snapshot, once the executor has finished its operations.
+    /// The position of a complete snapshot or of a later beginning, once the executor has finished its operations.
     fn snapshot_to_install(&self) -> Option<OperationIndex> {
-        let snapshot = self.link.incoming().filter(|snapshot| snapshot.is_complete())?;
+        let snapshot = self.link.incoming().filter(|snapshot| snapshot.is_complete());
+        let position = snapshot
+            .map(IncomingSnapshot::position)
+            .or(self.link.later_beginning())?;
         let is_quiet =
             self.phase == ReplicatorPhase::Running && !self.log.is_installing() && self.execution.is_idle();
-        is_quiet.then_some(snapshot.position().index)
+        is_quiet.then_some(position.index)
     }
 
     /// Writes a complete snapshot to disk, once the executor has finished its operations and the parked operations are on disk.
     fn install_when_idle(&mut self) {
         if self.snapshot_to_install().is_none() || !self.parking.is_ready_to_install() {
             return;
+        }
+        if let Some(position) = self.link.take_later_beginning() {
+            self.log
+                .install(position, &self.durable_state(), &mut self.effects);
+            self.parking.log_begins_later();
+            // No state comes with the position. A state machine reports its own again, and then gets a snapshot.
+            return self.reattach_state_machine();
         }
         let commit = self.log.commit().index;
         let (Some(stream), Some(snapshot)) = (self.link.stream(), self.link.take_complete(commit)) else {

@@ -27,7 +27,9 @@ pub struct ReplicatorCoreStatus {
     pub compacted_through: OperationIndex,
     /// The position of the last compacted operation.
     pub before_first: OperationPosition,
-    /// Maximum size of the log on disk that is kept for clients that watch, in bytes.
+    /// The setting of a pending schedule, from which on nothing is sealed because of the cap.
+    pub held_schedule: Option<OperationIndex>,
+    /// Maximum size on disk of a history with a cap, in bytes.
     pub history_room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
     pub history_cut_short: bool,

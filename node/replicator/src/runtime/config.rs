@@ -5,17 +5,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::bail;
-use raftlog_executors::{ExecutorConfig, ExecutorKind, ExecutorPlacement};
-use raftlog_history::RetentionLimits;
+use raftlog_access::{ServerAddress, ServerAddresses, ServerSecurity};
+use raftlog_executors::{ExecutorConfig, ExecutorPlacement};
 use raftlog_net::address;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_replicate_log::RetentionCap;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 
 use super::flags::ReplicatorFlags;
 use super::listen::ListenAddress;
-use super::security_flags::ReplicatorSecurityFlags;
 
+/// The port of the default of `--listen`.
+const PORT: u16 = 6001;
 /// The default size of the read cache: about 120,000 events of 300 bytes.
 const READ_CACHE_BYTES: u64 = 64 << 20;
 /// By default, the read cache takes at most one of this many parts of a memory limit, which may leave little room.
@@ -32,8 +34,9 @@ pub(super) struct ReplicatorConfig {
     pub(super) data_dir: PathBuf,
     pub(super) executor: ExecutorConfig,
     pub(super) execute_on: ExecutorPlacement,
-    pub(super) retention: RetentionLimits,
-    /// `None`: as the data directory remembers it.
+    /// `None`: the replicator keeps its history.
+    pub(super) cap: Option<RetentionCap>,
+    /// `None`: as the data directory remembers it. A cap counts as `Some(false)`.
     pub(super) retain_all: Option<bool>,
     pub(super) replay: bool,
     pub(super) scrub_interval: Duration,
@@ -43,7 +46,7 @@ pub(super) struct ReplicatorConfig {
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
     pub(super) otlp_endpoint: Option<OtlpEndpoint>,
-    pub(super) security: ReplicatorSecurityFlags,
+    pub(super) security: ServerSecurity,
 }
 
 impl ReplicatorConfig {
@@ -52,14 +55,7 @@ impl ReplicatorConfig {
         let Some(node) = flags.number.resolve(hostname)? else {
             bail!("the node number is missing: give --id N, or --id-from-hostname");
         };
-        if (flags.executor.executor, flags.execute_on)
-            == (ExecutorKind::StateMachine, ExecutorPlacement::Leader)
-        {
-            bail!(
-                "--execute-on leader cannot be combined with --executor state-machine, because every state machine has to apply \
-                 all operations: omit --execute-on, or give --execute-on every-node"
-            );
-        }
+        let executor = ExecutorConfig::from_flags(flags.executor)?;
         let limits = [
             ("--retain-operations", flags.retain_operations.is_some()),
             ("--retain-age", flags.retain_age.is_some()),
@@ -69,30 +65,32 @@ impl ReplicatorConfig {
         if let (Some((limit, _)), Some(true)) = (limit, flags.retain_all) {
             bail!("--retain-all cannot be combined with {limit}, which drops operations: omit one of them");
         }
-        flags
-            .security
-            .files(flags.listen.ip())
-            .check()
-            .map_err(anyhow::Error::msg)?;
+        let default_listen = SocketAddr::new(flags.security.protection().default_address(), PORT);
+        let listen = flags.listen.unwrap_or(default_listen);
+        let exposed = exposed(listen, flags.listen.is_some(), flags.replicate_listen.as_ref());
+        let mut security = flags.security.resolve(&exposed)?;
+        let host = Some(listen.ip()).filter(|address| !address.is_unspecified());
+        security.files.client_hosts = Vec::from_iter(host.map(|address| address.to_string()));
+        let retain_all = flags.retain_all.or(limit.map(|_| false));
         Ok(Self {
             node,
             name: flags.name.unwrap_or_else(|| format!("q4node{node}")),
-            listen: flags.listen,
-            replicate_listen: flags.replicate_listen.filter(|listen| match listen {
-                ListenAddress::Tcp(listen) => !address::includes(flags.listen, *listen),
+            listen,
+            replicate_listen: flags.replicate_listen.filter(|own| match own {
+                ListenAddress::Tcp(own) => !address::includes(listen, *own),
                 ListenAddress::Unix(_) => true,
             }),
             data_dir: flags
                 .data_dir
                 .unwrap_or_else(|| PathBuf::from(format!("./data/q4node{node}"))),
-            executor: ExecutorConfig::from_flags(flags.executor)?,
-            execute_on: flags.execute_on,
-            retention: RetentionLimits {
+            execute_on: executor.placement(flags.execute_on)?,
+            executor,
+            cap: (retain_all == Some(false)).then_some(RetentionCap {
                 operations: flags.retain_operations,
                 age: flags.retain_age,
                 bytes: flags.retain_bytes,
-            },
-            retain_all: flags.retain_all.or(limit.map(|_| false)),
+            }),
+            retain_all,
             replay: flags.replay,
             scrub_interval: flags.scrub_interval,
             read_cache_bytes: flags.read_cache_bytes,
@@ -101,7 +99,7 @@ impl ReplicatorConfig {
             http_listen: flags.http_listen,
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,
-            security: flags.security,
+            security,
         })
     }
 
@@ -113,6 +111,25 @@ impl ReplicatorConfig {
     }
 }
 
+/// The addresses that decide whether a replicator is in the network.
+fn exposed(
+    listen: SocketAddr,
+    has_listen_flag: bool,
+    replicate_listen: Option<&ListenAddress>,
+) -> ServerAddresses {
+    let listen = ServerAddress::new("--listen", &listen);
+    let for_members = match replicate_listen {
+        None => Some(listen.clone()),
+        Some(ListenAddress::Tcp(address)) => Some(ServerAddress::new("--replicate-listen", address)),
+        Some(ListenAddress::Unix(_)) => None,
+    };
+    ServerAddresses {
+        all: [listen].into_iter().chain(for_members.clone()).collect(),
+        for_members,
+        has_listen_flag,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
@@ -120,7 +137,7 @@ mod tests {
     use super::*;
 
     fn config(args: &[&str]) -> Result<ReplicatorConfig, String> {
-        let args = ["raft-replicator"].iter().chain(args);
+        let args = ["raft-replicator", "--insecure"].iter().chain(args);
         ReplicatorConfig::from_flags(
             ReplicatorFlags::try_parse_from(args).map_err(|e| e.to_string())?,
             "demo-2",
@@ -154,15 +171,18 @@ mod tests {
     #[test]
     fn retention_flags_are_read() {
         let none = config(&["--id", "1"]).unwrap();
-        assert_eq!(none.retention, RetentionLimits::default());
+        assert_eq!(none.cap, None);
+        assert_eq!(config(&["--id", "1", "--retain-all"]).unwrap().cap, None);
+        let unnamed = config(&["--id", "1", "--retain-all=false"]).unwrap();
+        assert_eq!(unnamed.cap, Some(RetentionCap::default()));
         let args = "--id 1 --retain-operations 5 --retain-age 36h --retain-bytes 3MiB";
         let args: Vec<_> = args.split(' ').collect();
-        let expected = RetentionLimits {
+        let expected = RetentionCap {
             operations: Some(5),
             age: Some(std::time::Duration::from_hours(36)),
             bytes: Some(3 << 20),
         };
-        assert_eq!(config(&args).unwrap().retention, expected);
+        assert_eq!(config(&args).unwrap().cap, Some(expected));
     }
 
     #[test]

@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, Parser};
+use raftlog_access::ReplicatorSecurityFlags;
 use raftlog_executors::{ExecutorFlags, ExecutorPlacement};
 use raftlog_process::hostname::NodeNumberFlags;
 use raftlog_process::quantity;
+use raftlog_replicate_log::expiry::slips;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 
 use super::listen::ListenAddress;
-use super::security_flags::ReplicatorSecurityFlags;
 
 /// The companion of a raft-node: receives operations from the node, executes committed operations in order,
 /// and serves them to clients.
@@ -26,14 +27,13 @@ pub(super) struct ReplicatorFlags {
     #[arg(long, env = "RAFT_REPLICATOR_NAME", value_name = "NAME")]
     pub(super) name: Option<String>,
 
-    /// Address to serve clients on (service `OperationLog`)
     #[arg(
         long,
         env = "REPLICATOR_LISTEN",
         value_name = "ADDR",
-        default_value = "[::]:6001"
+        help = "Address to serve clients on (service OperationLog) [default: [::]:6001 with certificates or --insecure, otherwise port 6001 of loopback]"
     )]
-    pub(super) listen: SocketAddr,
+    pub(super) listen: Option<SocketAddr>,
 
     /// Address to serve its node on (service Replicator)
     #[arg(
@@ -52,46 +52,40 @@ pub(super) struct ReplicatorFlags {
     #[command(flatten)]
     pub(super) executor: ExecutorFlags,
 
-    /// Which replicators execute operations
-    #[arg(
-        long,
-        env = "REPLICATOR_EXECUTE_ON",
-        value_name = "WHERE",
-        default_value = "every-node"
-    )]
-    pub(super) execute_on: ExecutorPlacement,
+    /// Which replicators execute operations. --executor http needs it, unless the URL is on loopback [default: every-node]
+    #[arg(long, env = "REPLICATOR_EXECUTE_ON", value_name = "WHERE")]
+    pub(super) execute_on: Option<ExecutorPlacement>,
 
-    /// Drop no operation, and never skip to a snapshot. Set it on all nodes and replicators, and no other --retain flag. The data
-    /// directory remembers it until --retain-all=false or another --retain flag
+    /// Without a --retain flag, nothing is dropped. With this one, the executor of a new member also executes the whole history; the data
+    /// directory remembers it until another --retain flag. --retain-all=false is a cap of a quarter of the volume, at most 4 GiB
     #[arg(long, env = "REPLICATOR_RETAIN_ALL", value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     pub(super) retain_all: Option<bool>,
 
-    /// With --retain-all: a new state machine applies every operation from the first, instead of starting from the newest snapshot
+    /// Without a cap: a new state machine applies every operation from the first, instead of starting from the newest snapshot
     #[arg(long, env = "REPLICATOR_REPLAY", value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) replay: bool,
 
-    /// With --retain-all: pause between two scrubs, which check every byte of the history's chunks at 32 MiB/s; 0: only at a start and on request
+    /// Pause between two scrubs, which check every byte of the history's chunks at 32 MiB/s; 0: only at a start and on request
     #[arg(long, env = "REPLICATOR_SCRUB_INTERVAL", value_name = "DURATION", default_value = "24h", value_parser = quantity::duration)]
     pub(super) scrub_interval: Duration,
 
-    /// Keep at most this many committed operations for clients that watch
+    /// Cap the history at this many committed operations
     #[arg(
         long,
         env = "REPLICATOR_RETAIN_OPERATIONS",
         value_name = "N",
-        long_help = "Keep at most this many committed operations for clients that watch. Of several --retain flags, the limit that is \
-                     reached first applies. Whole segments of the log are dropped, of 64 MiB or a 16th of the volume, so up to a \
-                     segment more is kept; in all at most a quarter of the volume [default: without any --retain flag, a quarter of \
-                     the volume, at most 4 GiB]"
+        long_help = "Cap the history at this many committed operations. Of several --retain flags, the limit that is reached first \
+                     applies. Whole chunks are dropped, and the newest operations are in no chunk yet, so up to about 32 MiB more is \
+                     kept; in all at most a quarter of the volume. A cap excludes schedules, expiry and erasure [default: no cap]"
     )]
     pub(super) retain_operations: Option<u64>,
 
-    /// Keep operations for at most this long after their commit, such as 36h or 7days; see --retain-operations
-    #[arg(long, env = "REPLICATOR_RETAIN_AGE", value_name = "DURATION", value_parser = quantity::duration)]
+    /// Cap the history at this age, such as 90min, 36h or 7days; see --retain-operations
+    #[arg(long, env = "REPLICATOR_RETAIN_AGE", value_name = "DURATION", value_parser = slips::parse_age)]
     pub(super) retain_age: Option<Duration>,
 
-    /// Keep operations while the log on disk has at most this size, such as 512MiB; see --retain-operations
+    /// Cap the history at this size on disk, where it is compressed, such as 512MiB; see --retain-operations
     #[arg(long, env = "REPLICATOR_RETAIN_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) retain_bytes: Option<u64>,
 
@@ -100,7 +94,7 @@ pub(super) struct ReplicatorFlags {
     #[arg(long, env = "REPLICATOR_READ_CACHE_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) read_cache_bytes: Option<u64>,
 
-    /// Size of the pool of open queues, on which all consumers draw beyond their own shares; one may take four fifths. Needs feature level 6
+    /// Size of the pool of open queues, on which all consumers draw beyond their own shares; one may take four fifths
     /// [default: 250000, but at most one for each KiB of the members' lowest memory limit, and for each 2 KiB of their smallest volume]
     #[arg(long, env = "REPLICATOR_OPEN_QUEUES_MAX", value_name = "N", value_parser = clap::value_parser!(u32).range(..=4_000_000))]
     pub(super) open_queues_max: Option<u32>,

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
 use raftlog_executors::{
@@ -16,8 +15,10 @@ use raftlog_history::reader::mask_expired;
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_history::{ErasureAuditStatus, OperationFetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
     ConsumerStateDeltaCheckpoint, LogOperation, NodeHandshake, OperationPosition, ParkedOperationsReport,
     ReplicatorProgress, ToReplicator,
@@ -49,6 +50,8 @@ pub(super) enum ReplicatorCoreRequest {
         hello: NodeHandshake,
         to_node: OutboundNodeChannels,
     },
+    /// The call of a node was rejected, because it has another version.
+    OtherVersion(VersionMismatch),
     /// The stream has ended.
     Close {
         stream: ReplicatorStreamId,
@@ -114,10 +117,6 @@ pub(super) struct OutboundNodeChannels {
     pub(super) results: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// The results that the node waits for.
     pub(super) wanted_results: AwaitedExecutionResults,
-    /// The node supports the messages of [`OutboundNodeChannels::executor`] and [`OutboundNodeChannels::results`].
-    pub(super) knows_executors: bool,
-    /// The node reports whether it leads.
-    pub(super) knows_leaders: bool,
     /// The node lacks `--allow-erasure`.
     pub(super) rejects_erasure: bool,
     /// Responses to queries. The queue has room for the maximum number of pending queries, and each query reserves its slot.
@@ -136,6 +135,7 @@ pub(super) struct ReplicatorCoreHandle {
     cutoffs: watch::Receiver<Arc<ExpiryCutoffs>>,
     durable_cutoffs: watch::Receiver<Arc<ExpiryCutoffs>>,
     node_rejects_erasure: watch::Receiver<bool>,
+    feature_level: watch::Receiver<Option<FeatureLevel>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     dropped: watch::Receiver<OperationPosition>,
     first_subject: watch::Receiver<Option<OperationIndex>>,
@@ -159,6 +159,7 @@ pub(super) struct ReplicatorInbox {
     pub(super) durable_cutoffs: watch::Sender<Arc<ExpiryCutoffs>>,
     /// Whether the last node that the core has admitted lacks `--allow-erasure`.
     pub(super) node_rejects_erasure: watch::Sender<bool>,
+    pub(super) feature_level: watch::Sender<Option<FeatureLevel>>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
     pub(super) dropped: watch::Sender<OperationPosition>,
     pub(super) first_subject: watch::Sender<Option<OperationIndex>>,
@@ -184,6 +185,7 @@ pub(super) fn channels(
     let (cutoffs_sender, cutoffs) = watch::channel(Arc::clone(status.expiry.cutoffs()));
     let (durable_cutoffs_sender, durable_cutoffs) = watch::channel(Arc::default());
     let (rejection_sender, node_rejects_erasure) = watch::channel(false);
+    let (level_sender, feature_level) = watch::channel(None);
     let (cluster_sender, cluster) = watch::channel(status.cluster);
     let (dropped_sender, dropped) = watch::channel(status.before_first);
     let (first_subject_sender, first_subject) = watch::channel(None);
@@ -198,6 +200,7 @@ pub(super) fn channels(
         cutoffs,
         durable_cutoffs,
         node_rejects_erasure,
+        feature_level,
         cluster,
         dropped,
         first_subject,
@@ -216,6 +219,7 @@ pub(super) fn channels(
         cutoffs: cutoffs_sender,
         durable_cutoffs: durable_cutoffs_sender,
         node_rejects_erasure: rejection_sender,
+        feature_level: level_sender,
         cluster: cluster_sender,
         dropped: dropped_sender,
         first_subject: first_subject_sender,
@@ -259,6 +263,11 @@ impl ReplicatorCoreHandle {
             .send(request)
             .await
             .map_err(|_| ReplicatorShutdownError)
+    }
+
+    /// See [`ReplicatorCore::feature_level`](crate::core::ReplicatorCore::feature_level). It covers every operation that was read before.
+    pub(super) fn feature_level(&self) -> Option<FeatureLevel> {
+        *self.feature_level.borrow()
     }
 
     /// Whether the cluster may have committed an erasure that has not arrived here.
@@ -320,11 +329,10 @@ impl ReplicatorCoreHandle {
     }
 
     /// The hash of the submission that begins at `index`; `None` unless all of it is committed, in the log, and neither erased nor in a hole.
-    /// `hashed_part` chooses the part of each envelope that the hash covers.
+    /// It leaves out trace contexts, in which a retry may differ.
     pub(super) async fn content_hash(
         &self,
         index: OperationIndex,
-        hashed_part: fn(&EncodedSubjectAndHeaders) -> EncodedSubjectAndHeaders,
     ) -> Result<Option<u64>, ReplicatorShutdownError> {
         let _slot = self
             .lookups
@@ -343,7 +351,7 @@ impl ReplicatorCoreHandle {
                 if operation.is_erased || operation.is_hole() {
                     return Ok(None);
                 }
-                let envelope = operation.attributes.as_ref().map(|it| hashed_part(&it.envelope));
+                let envelope = operation.attributes.as_ref().map(|it| it.envelope.untraced());
                 hash.push(envelope.unwrap_or_default().as_bytes(), &operation.data);
                 if operation.ends_submission() {
                     return Ok(Some(hash.get()));
@@ -418,7 +426,11 @@ impl ExecutorLogSource for ReplicatorCoreHandle {
         bytes_max: usize,
     ) -> Option<Result<Vec<LogOperation>, OperationFetchError>> {
         let fetched = self.fetch(from, to, bytes_max).await.ok()?;
-        Some(fetched.map(|(operations, _)| mask_expired(operations, &self.cutoffs.borrow())))
+        Some(fetched.map(|(operations, _)| operations))
+    }
+
+    fn mask_expired(&self, operations: Vec<LogOperation>) -> Vec<LogOperation> {
+        mask_expired(operations, &self.cutoffs.borrow())
     }
 }
 

@@ -7,8 +7,9 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use anyhow::anyhow;
+use raftlog_net::listener::PortSockets;
 use raftlog_telemetry::http;
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 
 /// `IP:PORT`, or `unix:///PATH`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +46,7 @@ impl fmt::Display for ListenAddress {
 }
 
 pub(super) enum TcpOrUnixListener {
-    Tcp(TcpListener),
+    Tcp(PortSockets),
     Unix(UnixListener, UnixSocketCleanupGuard),
 }
 
@@ -73,7 +74,7 @@ impl Drop for UnixSocketCleanupGuard {
 pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<TcpOrUnixListener> {
     match address {
         ListenAddress::Tcp(address) => http::bind(flag, *address)
-            .map(TcpOrUnixListener::Tcp)
+            .map(|listener| TcpOrUnixListener::Tcp(listener.into()))
             .map_err(anyhow::Error::msg),
         ListenAddress::Unix(path) => {
             let failed = |error: io::Error| {

@@ -3,6 +3,7 @@
 mod config;
 mod consumers;
 mod driver;
+mod executor_record;
 mod executor_status;
 mod flags;
 #[cfg(feature = "fuzzing")]
@@ -11,7 +12,6 @@ mod grpc;
 mod handle;
 mod listen;
 mod run;
-mod security_flags;
 mod shared_request;
 mod telemetry;
 

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
-use raftlog_access::{AccessControlFilePaths, AccessGuard};
+use raftlog_access::AccessGuard;
 use raftlog_executors::{ExecutorProcessResources, ExecutorRuntime, ExecutorSetup};
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
-use raftlog_history::subjects::MemtableLimits;
-use raftlog_history::{RecoveryReexecutionPolicy, ReplicatorLogConfig, TruncateAtForkOutcome, fork};
-use raftlog_net::listener::{self, ConnectionLimiter};
+use raftlog_history::subjects::{MemtableLimits, oldest_pending_schedule};
+use raftlog_history::{
+    OfflineReplicatorLog, RecoveryReexecutionPolicy, ReplicatorLogConfig, TruncateAtForkOutcome, fork,
+};
+use raftlog_net::listener::{self, ConnectionLimiter, PortSockets};
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_storage::retain_all::{RetainAllSetting, RetainAllWarning};
@@ -24,7 +26,6 @@ use raftlog_storage::{
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLogger, SuppressedLogLineMetrics};
 use raftlog_telemetry::{http, process};
-use raftlog_tls::TlsReloader;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -35,6 +36,7 @@ use tracing::info;
 use super::config::ReplicatorConfig;
 use super::consumers::ConsumerRuntime;
 use super::driver::{ChunkBackgroundTasks, DiskChannels, ReplicatorDriver, ReplicatorProgressLoggers};
+use super::executor_record;
 use super::grpc::serve::{self, PortServices};
 use super::grpc::shared::ReplicatorGrpcState;
 use super::grpc::watchers::WatcherRegistry;
@@ -55,7 +57,8 @@ pub(super) async fn run(
     logging: &LoggingHandle,
     stop: Option<oneshot::Receiver<()>>,
 ) -> anyhow::Result<()> {
-    let guard = open_guard(&config)?;
+    let guard = AccessGuard::open(config.security.clone(), config.data_dir.join(TOKEN_KEYS))
+        .map_err(anyhow::Error::msg)?;
     // Signals end the process directly until it has locked the directory.
     let mut disk = open_directory(&config).await?;
     // Another process may wait for this lock, and needs the ports and sockets as well. So it is released
@@ -66,7 +69,12 @@ pub(super) async fn run(
     // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so
     // that clients go elsewhere.
     drop(ReplicatorListeners::bind(&config).await?);
+    // A quarantine would move the record aside.
+    executor_record::check(&config.data_dir, &config.executor)?;
     resume_quarantine(&config, &mut disk)?;
+    if config.cap.is_some() {
+        check_no_pending_schedule(&config, &mut disk)?;
+    }
     let retain_all = RetainAllSetting::load(&mut disk, config.retain_all).map_err(anyhow::Error::msg)?;
     let core_config = core_config(&config, retain_all);
     let execution = core_config.execution.clone();
@@ -74,8 +82,8 @@ pub(super) async fn run(
         ReplicatorCore::open(core_config, &mut disk, &mut rand::rng()).map_err(anyhow::Error::msg)?;
     let warning = retain_all.store(&mut disk).map_err(anyhow::Error::msg)?;
     // The driver prints that warning once the promise has ended.
-    let warning =
-        warning.filter(|warning| *warning != RetainAllWarning::Ended || !core.position().has_promised);
+    let warning = warning.filter(|warning| *warning != RetainAllWarning::Ended || !core.status().retain_all);
+    let unrecorded = executor_record::store(&mut disk, config.executor.kind())?;
     let listeners = ReplicatorListeners::bind(&config).await?;
     if let Some((clients, _)) = listeners.grpc.first()
         && let Ok(ListenAddress::Tcp(address)) = clients.address()
@@ -138,6 +146,7 @@ pub(super) async fn run(
         config: execution,
         data_dir: &config.data_dir,
         logging,
+        suppressed: &suppressed,
         compacted: core.status().compacted_through,
         host,
     };
@@ -167,7 +176,7 @@ pub(super) async fn run(
 
     let mut servers = JoinSet::new();
     let shared = ReplicatorGrpcState {
-        gated_flag: (config.open_queues_max > Some(0)).then_some("--open-queues-max"),
+        volume: volume.clone(),
         data_dir: config.data_dir.clone(),
         handle: handle.clone(),
         reader,
@@ -193,6 +202,9 @@ pub(super) async fn run(
     let node = config.node;
     let name = config.name;
     if let Some(warning) = warning {
+        tracing::warn!("Node {node}: its replicator {warning}");
+    }
+    for warning in unrecorded.into_iter().chain(guard.warnings()) {
         tracing::warn!("Node {node}: its replicator {warning}");
     }
     let probe = ReplicatorProbe {
@@ -278,26 +290,34 @@ fn start_disk_thread(
 fn core_config(config: &ReplicatorConfig, retain_all: RetainAllSetting) -> core::ReplicatorCoreConfig {
     core::ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
-            retention: config.retention,
-            retain_all: retain_all.is_on(),
+            cap: config.cap,
             scrub_interval: config.scrub_interval,
             ..ReplicatorLogConfig::new(config.node)
         },
         execution: config.executor.execution(config.node, config.execute_on),
+        retain_all: retain_all.is_on(),
         starts_from_snapshot: !config.replay,
         ..core::ReplicatorCoreConfig::new(config.node)
     }
 }
 
-/// Reads certificates and access rules.
-fn open_guard(config: &ReplicatorConfig) -> anyhow::Result<AccessGuard> {
-    let security = TlsReloader::new(config.security.files(config.listen.ip()), config.security.modes());
-    let files = AccessControlFilePaths {
-        rules: config.security.access.clone(),
-        token_keys: config.data_dir.join(TOKEN_KEYS),
-        for_member: false,
+/// Refuses a cap for a directory that has kept its history and has a pending schedule. It changes no file.
+fn check_no_pending_schedule(
+    config: &ReplicatorConfig,
+    disk: &mut FileSystemDiskBackend,
+) -> anyhow::Result<()> {
+    // The core reports a directory that cannot be opened.
+    let log = OfflineReplicatorLog::open(disk).ok().flatten();
+    let Some(mut log) = log.filter(|log| log.node == config.node && log.has_promised()) else {
+        return Ok(());
     };
-    AccessGuard::open(security, files).map_err(anyhow::Error::msg)
+    if let Some(setting) = oldest_pending_schedule(&mut log, &config.data_dir)? {
+        bail!(
+            "a cap could drop the pending schedule at index {setting}: start this replicator without its --retain flags, and set the \
+             cap once 'raftctl schedule list' is empty"
+        );
+    }
+    Ok(())
 }
 
 /// Opens the data directory. Another process that uses it may be about to end, so this waits.
@@ -374,10 +394,14 @@ struct ReplicatorListeners {
 
 impl ReplicatorListeners {
     async fn bind(config: &ReplicatorConfig) -> anyhow::Result<Self> {
-        let clients = listen::bind("--listen", &ListenAddress::Tcp(config.listen)).await?;
+        let mut clients =
+            PortSockets::from(http::bind("--listen", config.listen).map_err(anyhow::Error::msg)?);
+        if config.security.listens_on_localhost() {
+            clients = clients.with_localhost()?;
+        }
         let own = config.replicate_listen.as_ref();
         let mut grpc = vec![(
-            clients,
+            TcpOrUnixListener::Tcp(clients),
             PortServices {
                 operation_log: true,
                 replicator: own.is_none(),

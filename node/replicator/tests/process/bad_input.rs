@@ -7,13 +7,12 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation, running_hash};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
-use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{Feed, ReplicatedOperation};
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
-use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1, feed_of};
 use crate::program::{TestReplicatorProcess, command, executed, output};
 
 fn rejected(what: &str, output: &Output, code: i32, expected: &str) {
@@ -213,29 +212,25 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
 async fn an_invalid_feed_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
-    let hash = |index: u64, data: &[u8]| {
-        raftlog_application::entry::running_hash(0, OperationIndex(index), Term(1), data)
+    let entry = |index: u64, data: Vec<u8>| LogEntry {
+        log_index: LogIndex(1),
+        term: Term(1),
+        operation_index: OperationIndex(index),
+        running_hash: running_hash(0, OperationIndex(index), Term(1), &data),
+        payload: Payload::Operation(PlainOperation {
+            data: data.into(),
+            session: None,
+        }),
     };
-    let operation = |index: u64, data: Vec<u8>| ReplicatedOperation {
-        index,
-        term: 1,
-        running_hash: hash(index, &data),
-        data: data.into(),
-        ..Default::default()
-    };
-    for (what, message) in [
-        ("an empty operation", vec![operation(1, Vec::new())]),
-        ("1 MiB and 1", vec![operation(1, vec![0; (1 << 20) + 1])]),
-        ("a gap", vec![operation(2, vec![1])]),
-        ("the largest index", vec![operation(u64::MAX, vec![1])]),
+    for (what, entry) in [
+        ("an empty operation", entry(1, Vec::new())),
+        ("1 MiB and 1", entry(1, vec![0; (1 << 20) + 1])),
+        ("a gap", entry(2, vec![1])),
+        ("the largest index", entry(u64::MAX, vec![1])),
     ] {
         let (mut node, _) = MockNode::start(program.clients, 0).await;
-        node.send(Message::Feed(Feed {
-            operations: message,
-            commit_index: u64::MAX,
-            traces: Vec::new(),
-        }))
-        .await;
+        node.send(feed_of([&entry], entry.operation_index.0, u64::MAX))
+            .await;
         let status = node.ended().await;
         assert_eq!(
             reason_of(&status).as_deref(),

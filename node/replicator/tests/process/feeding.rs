@@ -222,6 +222,7 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
                 commit_index: 1,
                 attributes_from: 0,
                 snapshot_follows: false,
+                new_member_after: 0,
             };
             node.send(Message::Start(cut)).await;
         }

@@ -199,7 +199,8 @@ async fn a_wall_clock_that_races_ahead_drops_no_operations() {
 #[test_support::test]
 async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();
-    let program = start(directory.path(), &["--retain-operations", "1"]);
+    // The other watches are up to ten operations behind.
+    let program = start(directory.path(), &["--retain-operations", "10"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.keep_confirming_contact();
     let mut stalled = watch(&program, from(1)).await.unwrap();

@@ -38,7 +38,11 @@ async fn a_proxy_gets_http_requests_with_its_credentials() {
     let directory = TempDir::new().unwrap();
     let proxy_url = format!("http://user:pass%2Fword@{}", serving.address);
     let url = "http://receiver.invalid/operations";
-    let program = start(directory.path(), url, &["--http-proxy", &proxy_url]);
+    let program = start(
+        directory.path(),
+        url,
+        &["--execute-on=every-node", "--http-proxy", &proxy_url],
+    );
     let mut node = MockNode::start_with(program.clients, &MockNodeLog::numbered(1)).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let headers = proxy.state().calls[1].headers.clone();
@@ -58,7 +62,13 @@ async fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = proxy.local_addr().unwrap();
     let proxy_url = format!("http://user:correct-horse@{address}");
-    let more = ["--http-proxy", &proxy_url, "--http-ca", ca.to_str().unwrap()];
+    let more = [
+        "--execute-on=every-node",
+        "--http-proxy",
+        &proxy_url,
+        "--http-ca",
+        ca.to_str().unwrap(),
+    ];
     let url = "https://receiver.invalid/operations";
     let program = start(&directory.path().join("data"), url, &more);
     let mut node = MockNode::start_with(program.clients, &MockNodeLog::numbered(2)).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raftlog_access::status::HIDDEN;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{Place, QueryRefusal, ResultsWanted};
@@ -234,7 +235,7 @@ async fn with_parallel_delivery_the_status_does_not_quote_the_endpoint() {
     for path in ["/status", "/readyz"] {
         let (_, body) = pod.program.get(path);
         assert!(
-            body.contains("422") && !body.contains("no such account"),
+            body.contains(HIDDEN) && !body.contains("no such account"),
             "{body}"
         );
     }
@@ -261,7 +262,9 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
     let (code, body) = pod.program.get("/readyz");
     assert_eq!(code, 200, "{body}");
     assert!(
-        body.contains("executor http stopped at index 3 after 1 attempt: 422"),
+        body.ends_with(&format!(
+            "executor http stopped at index 3 after 1 attempt: {HIDDEN}\n"
+        )),
         "{body}"
     );
     let executor = &pod.status()["executor"];
@@ -563,10 +566,14 @@ pub(crate) fn certified(name: &str) -> (TlsAcceptor, String) {
         .unwrap()
         .signed_by(&key, &issuer)
         .unwrap();
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(
-        vec![certificate.der().clone()],
-        PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
-    );
+    let config = ServerConfig::builder_with_provider(raftlog_tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(
+            vec![certificate.der().clone()],
+            PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
+        );
     (TlsAcceptor::from(Arc::new(config.unwrap())), pem)
 }
 

@@ -22,6 +22,7 @@ mod scheduling;
 mod snapshots;
 mod state_machines;
 mod subjects;
+mod versions;
 mod watchers;
 
 test_support::main!(mostly_waiting);

@@ -2,32 +2,50 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity, attributes_hash};
-use raftlog_application::entry::running_hash;
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_application::entry::{
+    LogEntry, Payload, PlainOperation, Submission, SubmissionOperations, packed,
+};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_proto::v1::{
-    ExecutorStatus, Feed, NodeHello, OperationResult, Position, Progress, Query, QueryAnswer,
-    ReadIndexAnswer, ReplicateLogRequest, ReplicateLogResponse, ReplicatedOperation, ResultsWanted, Snapshot,
+    ExecutorStatus, NodeHello, OperationResult, PackedFeed, Position, Progress, Query, QueryAnswer,
+    ReadIndexAnswer, ReplicateLogRequest, ReplicateLogResponse, ResultsWanted, SealHistory, Snapshot,
     SnapshotChunk, Start, TakeSnapshot, start,
 };
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::version::VERSION_KEY;
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 
 use crate::program::WAIT_TIMEOUT;
 
+/// An operation in the log of the mock node.
+#[derive(Clone)]
+pub(crate) struct MockOperation {
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) running_hash: u64,
+    pub(crate) attributes_hash: u64,
+    pub(crate) data: Bytes,
+    /// The operations of a submission share it.
+    entry: Arc<LogEntry>,
+}
+
 /// The log of the mock node.
 #[derive(Clone, Default)]
-pub(crate) struct MockNodeLog(pub(crate) Vec<ReplicatedOperation>);
+pub(crate) struct MockNodeLog(pub(crate) Vec<MockOperation>);
 
 impl MockNodeLog {
     pub(crate) fn of(data: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
@@ -39,42 +57,45 @@ impl MockNodeLog {
     }
 
     pub(crate) fn push(&mut self, data: impl Into<Bytes>) {
-        let index = self.0.len() as u64 + 1;
         let data = data.into();
-        let previous = self.0.last().map_or(0, |last| last.running_hash);
-        let running_hash = running_hash(previous, OperationIndex(index), Term(1), &data);
-        self.0.push(ReplicatedOperation {
-            index,
-            term: 1,
-            running_hash,
-            data,
-            ..Default::default()
-        });
+        self.append(Payload::Operation(PlainOperation { data, session: None }));
     }
 
-    /// Appends a submission of feature level 3, whose operations have these data.
+    /// Appends a submission, whose operations have these data.
     pub(crate) fn submit(&mut self, envelope: &EncodedSubjectAndHeaders, data: &[Bytes]) {
-        for (left, data) in (0..data.len()).rev().zip(data) {
-            let previous = self.0.last().map_or(0, |last| last.attributes_hash);
-            let submitter = SubmitterIdentity::new("cn:billing".into()).unwrap();
-            self.push(data.clone());
-            let operation = self.0.last_mut().unwrap();
-            operation.time_micros = 77;
-            operation.submission_continues = left > 0;
-            operation.attributes_hash = attributes_hash(
-                previous,
-                UnixMicros(77),
-                left > 0,
-                &submitter,
-                envelope.as_bytes(),
-            );
-            operation.submitter = submitter.into_bytes();
-            operation.envelope = envelope.clone().into_bytes();
+        let operations: Vec<_> = data.iter().map(|data| (envelope.clone(), data.clone())).collect();
+        let operations = SubmissionOperations::new(&operations).unwrap();
+        let submitter = SubmitterIdentity::new("cn:billing".into()).unwrap();
+        self.append(Payload::Submission(Submission::new(
+            operations,
+            submitter,
+            UnixMicros(77),
+        )));
+    }
+
+    fn append(&mut self, payload: Payload) {
+        let mut state = ReplicatedState::default();
+        if let Some(last) = self.0.last() {
+            state.operation_index = OperationIndex(last.index);
+            state.running_hash = last.running_hash;
+            state.attributes_hash = last.attributes_hash;
         }
+        let entry = Arc::new(state.next_entry(LogIndex(state.operation_index.0 + 1), Term(1), payload));
+        let mut operations = Vec::new();
+        LogOperation::extend_from(&mut operations, &entry);
+        self.0
+            .extend(operations.into_iter().map(|operation| MockOperation {
+                index: operation.index.0,
+                term: operation.term.0,
+                running_hash: operation.running_hash,
+                attributes_hash: operation.position().attributes_hash,
+                data: operation.data,
+                entry: Arc::clone(&entry),
+            }));
     }
 
     /// Returns the operations that a replicator at this position does not have.
-    pub(crate) fn missing_at(&self, position: &Position) -> &[ReplicatedOperation] {
+    pub(crate) fn missing_at(&self, position: &Position) -> &[MockOperation] {
         let held = position.last.unwrap_or_default().index;
         &self.0[usize::try_from(held).unwrap()..]
     }
@@ -83,6 +104,24 @@ impl MockNodeLog {
     pub(crate) fn numbered(count: u64) -> Self {
         Self::of((1..=count).map(|index| format!("operation-{index}")))
     }
+}
+
+/// The message with these entries, which need not be valid.
+pub(crate) fn feed_of<'a>(
+    entries: impl IntoIterator<Item = &'a LogEntry>,
+    first_index: u64,
+    commit_index: u64,
+) -> Message {
+    let mut packed = Vec::new();
+    for entry in entries {
+        packed::put(entry, &mut packed);
+    }
+    Message::PackedFeed(PackedFeed {
+        entries: packed.into(),
+        first_index,
+        commit_index,
+        ..PackedFeed::default()
+    })
 }
 
 /// The identity of a node.
@@ -120,10 +159,16 @@ impl MockNode {
     }
 
     pub(crate) async fn open_on(channel: Channel, identity: MockNodeIdentity) -> Self {
-        Self::try_open(channel, identity).await.unwrap()
+        Self::try_open(channel, identity, Some(raftlog_version::VERSION))
+            .await
+            .unwrap()
     }
 
-    async fn try_open(channel: Channel, identity: MockNodeIdentity) -> Result<Self, Status> {
+    async fn try_open(
+        channel: Channel,
+        identity: MockNodeIdentity,
+        version: Option<&str>,
+    ) -> Result<Self, Status> {
         let (requests, queue) = mpsc::channel(16);
         let MockNodeIdentity {
             cluster_id,
@@ -135,15 +180,20 @@ impl MockNode {
             member_id,
             node,
             parent: None,
-            protocol_version: 1,
             log_start: None,
         });
         requests
             .send(ReplicateLogRequest { message: Some(hello) })
             .await
             .unwrap();
+        let mut request = Request::new(ReceiverStream::new(queue));
+        if let Some(version) = version {
+            request
+                .metadata_mut()
+                .insert(VERSION_KEY, version.parse().unwrap());
+        }
         let responses = ReplicatorClient::new(channel)
-            .replicate_log(ReceiverStream::new(queue))
+            .replicate_log(request)
             .await?
             .into_inner();
         Ok(Self {
@@ -156,12 +206,17 @@ impl MockNode {
 
     /// Returns the error of a port without the service.
     pub(crate) async fn rejected(to: SocketAddr) -> Status {
+        Self::rejected_with(to, Some(raftlog_version::VERSION)).await
+    }
+
+    /// Returns the error for a node that states this version.
+    pub(crate) async fn rejected_with(to: SocketAddr, version: Option<&str>) -> Status {
         let channel = Endpoint::from_shared(format!("http://{to}"))
             .unwrap()
             .connect()
             .await
             .unwrap();
-        Self::try_open(channel, NODE_1).await.err().unwrap()
+        Self::try_open(channel, NODE_1, version).await.err().unwrap()
     }
 
     /// Opens a stream, and continues after the last operation of the replicator. `commit` is the commit index of the
@@ -194,8 +249,14 @@ impl MockNode {
             commit_index: commit,
             attributes_from: 0,
             snapshot_follows: false,
+            new_member_after: 0,
         }))
         .await;
+        if position.cap.is_some() {
+            // A cap drops only chunks.
+            let sealing = SealHistory { retain_all: false };
+            node.send(Message::SealHistory(sealing)).await;
+        }
         (node, position)
     }
 
@@ -233,13 +294,12 @@ impl MockNode {
             .unwrap();
     }
 
-    pub(crate) async fn feed(&self, operations: &[ReplicatedOperation], commit_index: u64) {
-        self.send(Message::Feed(Feed {
-            operations: operations.to_vec(),
-            commit_index,
-            traces: Vec::new(),
-        }))
-        .await;
+    /// Feeds consecutive operations. Like a real node, it also sends the rest of the last submission.
+    pub(crate) async fn feed(&self, operations: &[MockOperation], commit_index: u64) {
+        let of_entries = operations.chunk_by(|one, next| Arc::ptr_eq(&one.entry, &next.entry));
+        let entries = of_entries.map(|operations| &*operations[0].entry);
+        let first_index = operations.first().map_or(0, |first| first.index);
+        self.send(feed_of(entries, first_index, commit_index)).await;
     }
 
     /// Returns the next response, or the error that ended the stream. Statuses of the executor are stored. While clients watch, requests
@@ -251,6 +311,7 @@ impl MockNode {
                 .expect("the replicator answers");
             match response?.and_then(|response| response.message) {
                 Some(Answer::Executor(status)) => self.executor = status,
+                Some(Answer::Volume(_)) => {}
                 other => {
                     if let Some(Answer::Progress(progress)) = &other {
                         self.durable_executed_index = progress.durable_executed_index;
@@ -324,15 +385,19 @@ impl MockNode {
             commit_index,
             attributes_from: 0,
             snapshot_follows: false,
+            new_member_after: 0,
         }))
         .await;
         for at in 0..bytes {
-            self.send(Message::Restore(SnapshotChunk {
+            let message = Some(Message::Restore(SnapshotChunk {
                 offset: at as u64,
                 data: state.slice(at..=at),
                 ..SnapshotChunk::default()
-            }))
-            .await;
+            }));
+            // The replicator ends the stream as soon as it sees that a snapshot is invalid. The test then reads why.
+            if self.requests.send(ReplicateLogRequest { message }).await.is_err() {
+                return;
+            }
         }
     }
 

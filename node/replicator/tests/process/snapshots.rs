@@ -66,7 +66,8 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     let state = chunk.data;
     let directory = tempfile::tempdir().unwrap();
     // The replicator has some of the operations. A snapshot without its last byte is ignored.
-    let program = TestReplicatorProcess::start(directory.path());
+    let with_cap = || crate::history::start(directory.path(), &["--retain-all=false"]);
+    let program = with_cap();
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.feed(&log.0[..10], 10).await;
     node.progress(|progress| progress.durable_executed_index == 10)
@@ -77,7 +78,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     assert_eq!(executed(&program.kill()), (1..=10).collect::<Vec<_>>());
     // After a kill, the replicator has either its previous log or the snapshot.
     for life in 0.. {
-        let program = TestReplicatorProcess::start(directory.path());
+        let program = with_cap();
         let mut node = MockNode::open(program.clients, NODE_1).await;
         let position = node.position().await;
         let last = position.last.unwrap();

@@ -334,26 +334,14 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
         indexes: vec![2, 1_026],
     };
     let mut client = ReplicatorClient::connect(url).await.unwrap();
-    let hashes = client
-        .hash_operations(request.clone())
-        .await
-        .unwrap()
-        .into_inner()
-        .hashes;
-    let whole: SubmissionContentHash = data.iter().map(|data| (envelope.as_bytes(), &data[..])).collect();
-    assert_eq!(
-        hashes,
-        [(2, whole.get())].into(),
-        "the second submission is incomplete"
-    );
-    let mut request = tonic::Request::new(request);
-    request
-        .metadata_mut()
-        .insert(raftlog_replicate_log::ACCEPTS_UNTRACED_HASHES, 1.into());
     let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
     let rest = envelope.untraced();
     let untraced: SubmissionContentHash = data.iter().map(|data| (rest.as_bytes(), &data[..])).collect();
-    assert_eq!(hashes, [(2, untraced.get())].into());
+    assert_eq!(
+        hashes,
+        [(2, untraced.get())].into(),
+        "the second submission is incomplete"
+    );
 
     let state = pod.machine.state();
     assert!(state.message_bytes_max <= 1 << 20, "{}", state.message_bytes_max);
@@ -372,6 +360,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
             time_micros: 77,
             submitter: "cn:billing".to_owned(),
             submission_continues: applied.index != 1_025,
+            derived_id: String::new(),
         };
         assert_eq!(*applied, expected);
     }
@@ -410,6 +399,7 @@ async fn restore(node: &MockNode, of: Snapshot, bytes: &[u8]) {
         commit_index: of.place.unwrap().index,
         attributes_from: 0,
         snapshot_follows: false,
+        new_member_after: 0,
     }))
     .await;
     let mut offset = 0;
@@ -438,6 +428,7 @@ async fn open_until_it_needs_state(pod: &StateMachineFixture) -> MockNode {
             commit_index: 0,
             attributes_from: 0,
             snapshot_follows: false,
+            new_member_after: 0,
         }))
         .await;
         node.ended().await;
@@ -511,6 +502,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
         commit_index: 200,
         attributes_from: 0,
         snapshot_follows: false,
+        new_member_after: 0,
     }))
     .await;
     node.progress(|progress| progress.executed_index == 200).await;

@@ -6,6 +6,7 @@ use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
+use raftlog_raft::feature::FeatureLevel;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
@@ -31,6 +32,7 @@ async fn assert_only_watches_are_rejected(program: &TestReplicatorProcess, last:
     for request in [
         WatchRequest {
             archiver: true,
+            feature_level_max: FeatureLevel::LATEST.get().into(),
             ..from(last)
         },
         WatchRequest {
@@ -119,10 +121,10 @@ async fn a_watch_that_gave_its_message_up_learns_that_it_was_dropped() {
         feed(&mut node, &mut log, 10).await;
         assert!(log.0.len() < 1_000, "no watch is overtaken");
     }
-    assert_eq!(
-        message(&mut stalled[0]).await.unwrap_err().code(),
-        Code::OutOfRange
-    );
+    // gRPC reports a message that is cut off instead of the status. Clients then watch again.
+    assert_eq!(message(&mut stalled[0]).await.unwrap_err().code(), Code::Internal);
+    let again = async { message(&mut watch(&program, from(1)).await?).await };
+    assert_eq!(again.await.unwrap_err().code(), Code::OutOfRange);
 }
 
 #[test_support::test]

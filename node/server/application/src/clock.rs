@@ -8,7 +8,8 @@
 //!   none, and the wall clocks count.
 //! - **The time never stands still.** While the log is ahead of the clocks, it advances a little slower than the monotonic clock.
 //!
-//! None of this is replicated state: other members only check that the time does not go back.
+//! None of this is replicated state: other members only check that the time does not go back. [`crate::clock_corrections`] keeps waits
+//! from ending early.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{MemberId, Term};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
+use crate::clock_corrections::LogTimeErrorDetector;
 use crate::consensus::{ReplicaLog, ReplicaMessage, ReplicaMessageBody, WallClock};
 
 /// The medians are computed again after this long. Meanwhile the monotonic clock advances them.
@@ -90,6 +92,7 @@ pub(crate) struct ClusterWallClockTracker {
     /// The time of the last operation in the log, and when this member first saw it there. The operation is at least that old.
     last_operation: (UnixMicros, MonotonicTime),
     in_term: TermClockSamples,
+    pub(crate) errors: LogTimeErrorDetector,
 }
 
 /// The clocks that a candidate or leader has heard in one term.
@@ -109,6 +112,7 @@ impl ClusterWallClockTracker {
         Some(WallClock {
             own: self.own?.at(now),
             trusted: self.trusted.map(|trusted| trusted.at(now)),
+            jumps: self.errors.shared_history(),
         })
     }
 
@@ -209,13 +213,16 @@ impl ClusterWallClockTracker {
         term: Term,
         leader: Option<MemberId>,
     ) {
-        let Some(heard) = message.attachment.filter(|_| message.term >= term) else {
+        let Some(heard) = message.attachment.as_ref().filter(|_| message.term >= term) else {
             return;
         };
         let theirs = self.read(now, heard.own);
         if message.term == term && leader.is_none_or(|leader| leader == message.to) {
             self.enter_term(term);
             self.in_term.others.insert(message.from, theirs);
+        }
+        if matches!(message.body, ReplicaMessageBody::AppendEntries(_)) {
+            self.errors.copy_from_leader(heard.jumps.as_ref());
         }
         let Some(trusted) = heard.trusted else { return };
         match message.body {

@@ -1,8 +1,11 @@
 //! The types of consensus, for the entries and attachments of this application.
 
+use std::sync::Arc;
+
 use raftlog_raft::{effect, log, message};
 use raftlog_time::UnixMicros;
 
+use crate::clock_corrections::ClockJumpHistory;
 use crate::entry::LogEntry;
 use crate::log_state::ReplicaLogState;
 use crate::proposal::ProposalEffect;
@@ -21,10 +24,12 @@ pub type ReplicaEffect = effect::RaftEffect<LogEntry, WallClock, ProposalEffect>
 pub type ReplicaPersistRequest = effect::PersistRequest<LogEntry>;
 
 /// The time of day according to a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WallClock {
     /// By the clock of its host.
     pub own: UnixMicros,
-    /// By the clock of the cluster, without the jumps that have not lasted. `None` until a leader has set it, and from version 0.2.0.
+    /// By the clock of the cluster, without the jumps that have not lasted. `None` until a leader has set it.
     pub trusted: Option<UnixMicros>,
+    /// The errors of the log time, if there are any. They count only in a leader's request to append entries.
+    pub jumps: Option<Arc<ClockJumpHistory>>,
 }

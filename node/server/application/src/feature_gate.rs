@@ -1,15 +1,8 @@
-//! The gate for the features of level 6. An *old archiver* does not support that level, and would damage its archive if it met one of them.
-//! So the two exclude each other, and the first to come wins:
-//!
-//! - Once an entry has used such a feature, members reject old archivers for ever.
-//! - Until then, the call of an old archiver closes the gate for [`OLD_ARCHIVER_HOLD`], or until a newer archiver calls.
+//! The part of the replicated state that records whether a feature of level 6 was used. Until then, it has the last call of an archiver
+//! without that level. Logs and snapshots of version 0.5.0 have both, and all members have to reach the same state from them. No leader of
+//! this version appends such a call.
 
-use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
-
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_time::{MonotonicTime, UnixMicros};
+use raftlog_time::UnixMicros;
 
 use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::Submission;
@@ -17,55 +10,8 @@ use crate::expiry::EXPIRE_SUBJECT;
 use crate::schedule::SCHEDULE_PREFIX;
 use crate::table::KvTableGroupChange;
 
-/// A daily archiver keeps the gate closed, even if it misses a run.
-pub const OLD_ARCHIVER_HOLD: Duration = Duration::from_hours(48);
 /// The first bytes of all keys that a consumer can have at feature level 5.
 const UNGATED_KEYS: &[u8] = b"spqwluedrh";
-
-/// Whether the features of level 6 may be used now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum FeatureGate {
-    /// There is a [`FeatureGateBlocker`].
-    #[default]
-    Closed,
-    /// They may. The gate stays open once one of them is in the log.
-    Open,
-}
-
-impl FeatureGate {
-    /// Whether it is [`Self::Open`].
-    pub fn is_open(self) -> bool {
-        self == Self::Open
-    }
-}
-
-/// Why the gate is closed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FeatureGateBlocker {
-    /// Feature level 6 is not committed.
-    Level,
-    /// An old archiver has called recently.
-    OldArchiver {
-        /// As in [`ArchiverCall`]. The log does not store it, so it is unknown after a restart of all members.
-        name: Option<Arc<str>>,
-    },
-}
-
-impl fmt::Display for FeatureGateBlocker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::OldArchiver { name } = self else {
-            return f.write_str("the cluster does not have feature level 6 yet: see 'raftctl feature-level'");
-        };
-        f.write_str("an archiver of version 0.4.0 or earlier")?;
-        if let Some(name) = name {
-            write!(f, " ({name})")?;
-        }
-        f.write_str(
-            " has called within the last 48 hours, and would stop at the first use of feature level 6: upgrade that archiver and run \
-             it, or stop it and wait 48 hours",
-        )
-    }
-}
 
 /// Whether an archiver supports feature level 6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,42 +20,6 @@ pub enum ArchiverVersion {
     Old,
     /// It does.
     Current,
-}
-
-impl ArchiverVersion {
-    /// The version of an archiver whose request has this `feature_level_max`.
-    pub fn supporting(level: u32) -> Self {
-        if level >= u32::from(FeatureLevel::EXPIRY.get()) {
-            Self::Current
-        } else {
-            Self::Old
-        }
-    }
-}
-
-/// The call of an archiver, as a process remembers it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ArchiverCall {
-    /// The version of the archiver.
-    pub version: ArchiverVersion,
-    /// Tells people which archiver it is.
-    pub name: Arc<str>,
-    /// When this process learned of the call.
-    pub noted_at: MonotonicTime,
-    /// The age of the call at that time. The call may be older than this process.
-    pub age_when_noted: Duration,
-}
-
-impl ArchiverCall {
-    /// The time since the call.
-    pub fn age(&self, now: MonotonicTime) -> Duration {
-        self.age_when_noted.saturating_add(now - self.noted_at)
-    }
-
-    /// Whether the call shows that an old archiver is still in use.
-    pub fn shows_old_archiver(&self, now: MonotonicTime) -> bool {
-        self.version == ArchiverVersion::Old && self.age(now) < OLD_ARCHIVER_HOLD
-    }
 }
 
 /// The call of an archiver, as the log stores it.
@@ -121,7 +31,7 @@ pub struct StoredArchiverCall {
     pub time: UnixMicros,
 }
 
-/// The part of the replicated state from which the gate follows.
+/// The record in the replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum FeatureGateState {
     /// No feature was used, and no old archiver has called.
@@ -169,7 +79,7 @@ impl Submission {
 }
 
 impl KvTableGroupChange {
-    /// Whether it stores a key that an old archiver does not know. Rows of the pool have such a key too.
+    /// Whether it stores a key of feature level 6. Rows of the pool have such a key too.
     pub fn uses_gated_feature(&self) -> bool {
         let stored = self.values.iter().filter(|(_, value)| value.is_some());
         let mut kinds = stored.filter_map(|(key, _)| key.first());

@@ -243,8 +243,7 @@ impl IdempotencyKeyTable {
         let (index, time) = self
             .uses
             .back()
-            .map(|previous| (previous.first, previous.time))
-            .unwrap_or_default();
+            .map_or_default(|previous| (previous.first, previous.time));
         let is_in_order =
             index < used.first && used.first <= last_index && (time..=last_time).contains(&used.time);
         if !is_in_order || self.numbers.contains_key(&used.stamp.key) {

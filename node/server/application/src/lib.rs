@@ -37,8 +37,10 @@
 //! assert_eq!(raft.leader(), Some(id));
 //! ```
 
+pub mod archiver;
 pub mod attributes;
 mod clock;
+pub mod clock_corrections;
 pub mod codec;
 pub mod consensus;
 pub mod entry;

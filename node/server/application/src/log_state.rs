@@ -225,8 +225,17 @@ impl ReplicaLogState {
         }
     }
 
-    /// Whether a committed entry has used a feature of level 6.
-    pub fn rejects_old_archivers(&self) -> bool {
+    /// The last operation before the committed feature level, if that level records it.
+    pub fn committed_feature_level_after(&self) -> Option<OperationIndex> {
+        let first = self.undo.front();
+        let after = first.map_or(self.replicated.feature_level_after, |undo| {
+            undo.feature_level_after
+        });
+        (self.committed_feature_level() >= FeatureLevel::DATED_RAISE).then_some(after)
+    }
+
+    /// Whether a committed entry has used a feature of level 6, which schedules are.
+    pub fn may_have_schedules(&self) -> bool {
         let first = self.undo.front();
         first.map_or(self.replicated.feature_gate, |undo| undo.feature_gate) == FeatureGateState::Used
     }

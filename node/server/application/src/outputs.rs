@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use thiserror::Error;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders};
 use crate::entry::OPERATION_BYTES_MAX;
@@ -53,4 +54,19 @@ pub fn check(
         return Err(InvalidStateMachineOutput::Size);
     }
     Ok(envelope)
+}
+
+/// Gives an output the ID that follows from its cause, if it has one. The content counts too: after a restore, a timer may find another
+/// state, and emit something else.
+pub fn identify(envelope: EncodedSubjectAndHeaders, data: &[u8], cause: &str) -> EncodedSubjectAndHeaders {
+    if cause.is_empty() {
+        return envelope;
+    }
+    let mut hash = Xxh3::new();
+    for part in [cause.as_bytes(), envelope.as_bytes(), data] {
+        hash.update(&(part.len() as u64).to_le_bytes());
+        hash.update(part);
+    }
+    let id = format!("{:032x}-emitted", hash.digest128());
+    envelope.with_derived_id(&id).expect("the ID is valid")
 }

@@ -1,7 +1,6 @@
 //! The requests by which clients ask for entries in the log, and the responses to them. Every call of the API that appends is a [`ProposalBatch`].
 
 use raftlog_raft::ExhaustedStorageKind;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_raft::membership::LeaderInfo;
 use raftlog_time::UnixMicros;
@@ -9,7 +8,6 @@ use smallvec::SmallVec;
 
 use crate::attributes::SubmitterIdentity;
 use crate::entry::{ClientSessionSequence, PlainOperation, SubmissionOperations};
-use crate::feature_gate::FeatureGateBlocker;
 use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use crate::schedule::ScheduleUse;
 use crate::session::opened_id;
@@ -26,11 +24,9 @@ pub type ProposalStreamId = u64;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProposalBatch {
     /// The proposals, in order. A single proposal needs no allocation.
-    pub proposals: SmallVec<[Proposal; 1]>,
+    pub proposals: SmallVec<Proposal, 1>,
     /// The stream, if any. Once a proposal of a stream is rejected, so are all its later proposals.
     pub stream: Option<ProposalStreamId>,
-    /// Set if the client expects its operations to get a time. Below feature level 3, even plain operations are then rejected.
-    pub needs_attributes: bool,
 }
 
 impl ProposalBatch {
@@ -38,7 +34,7 @@ impl ProposalBatch {
     pub fn of(proposals: impl IntoIterator<Item = Proposal>) -> Self {
         Self {
             proposals: proposals.into_iter().collect(),
-            ..Self::default()
+            stream: None,
         }
     }
 }
@@ -58,7 +54,7 @@ pub struct Proposal {
     pub key: Option<IdempotencyKeyFingerprint>,
     /// The hash that `key` would have as its content without the trace contexts of the operations. `None` without a key or a context.
     pub untraced_content: Option<IdempotencyDigest>,
-    /// The client, which operations record from feature level 3 on.
+    /// The client, which its operations record.
     pub submitter: SubmitterIdentity,
     /// Whether its operations set or cancel schedules.
     pub schedule_use: ScheduleUse,
@@ -83,13 +79,12 @@ impl Proposal {
         }
     }
 
-    /// Whether every feature level has an entry for it.
+    /// Whether it neither reads nor changes the table of subjects.
     pub(crate) fn is_plain(&self) -> bool {
         self.operations
             .as_ref()
             .is_none_or(SubmissionOperations::is_plain)
             && self.conditions.is_empty()
-            && self.key.is_none()
     }
 }
 
@@ -126,7 +121,7 @@ pub struct CommittedProposal {
     pub term: Term,
     /// The proposal repeats the sequence of that operation, and their data were not compared.
     pub not_compared: bool,
-    /// Time of the operations; 0 below feature level 3, and for a duplicate in a session whose entry has left memory.
+    /// Time of the operations; 0 for a duplicate in a session whose entry has left memory.
     pub time: UnixMicros,
 }
 
@@ -154,8 +149,8 @@ pub enum ProposalRejection {
     DiskFull,
     /// The log has reached its limit and cannot be compacted yet.
     LogFull,
-    /// The length of the operation or of the client ID is out of bounds, or the `unchanged_since` of a condition is above the last
-    /// operation of the log.
+    /// The length of the operation or of the client ID is out of bounds, the `unchanged_since` of a condition is above the last
+    /// operation of the log, or a condition is meant for a prefix.
     InvalidOperation(&'static str),
     /// The session was evicted or never opened.
     SessionExpired,
@@ -165,10 +160,6 @@ pub enum ProposalRejection {
     SequenceReused(OperationIndex),
     /// The session belongs to another client.
     ForeignSession,
-    /// The cluster is below this feature level, for that reason.
-    FeatureUnavailable(FeatureLevel, FeatureLevelBlocker),
-    /// The cluster has the feature level for schedules, but may not use them yet.
-    SchedulesGated(FeatureGateBlocker),
     /// An operation with the subject of a condition has a higher index than the condition allows.
     ConditionFailed {
         /// The subject.
@@ -226,7 +217,7 @@ pub enum ProposalEffect {
     LookUpSubjects {
         /// Number of the lookup.
         id: SubjectLookupId,
-        /// The search has to reach this operation, which is committed.
+        /// The search has to reach this operation, which is committed unless it is an erasure.
         through: OperationIndex,
         /// One for each subject. Operations that are not above `unchanged_since` do not matter.
         conditions: Vec<AppendCondition>,

@@ -15,9 +15,9 @@ pub enum ScheduleUse {
     /// It has no operation of a schedule.
     #[default]
     None,
-    /// It only cancels, which needs an open [gate](crate::feature_gate).
+    /// It only cancels.
     Cancels,
-    /// It sets a schedule, which needs an event store.
+    /// It sets a schedule, which a cap on a voter rules out.
     Sets,
 }
 

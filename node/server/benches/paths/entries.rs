@@ -27,6 +27,7 @@ pub(super) const WALL_CLOCK: UnixMicros = UnixMicros(1_800_000_000_000_000);
 pub(super) const REPORTED_CLOCK: WallClock = WallClock {
     own: WALL_CLOCK,
     trusted: Some(WALL_CLOCK),
+    jumps: None,
 };
 /// The leader of [`TERM`].
 pub(super) const LEADER: u64 = 1;

@@ -9,7 +9,7 @@ use raftlog_application::consensus::{ReplicaEffect, ReplicaMessage, ReplicaMessa
 use raftlog_application::proposal::{Proposal, ProposalBatch};
 use raftlog_raft::durability::{HardState, PersistTicket};
 use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::message::{AppendEntriesResponse, StorageFullStatus, VoteResponse};
+use raftlog_raft::message::{AppendEntriesResponse, ReportedExecutor, StorageFullStatus, VoteResponse};
 use raftlog_raft::{RaftConfig, RaftRole};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
@@ -37,7 +37,6 @@ impl BenchLeader {
             // As without load: every follower gets every entry at once.
             RaftConfig {
                 commit_notice_interval: Duration::ZERO,
-                feature_level_delay: Duration::ZERO,
                 bootstrap_wait: Duration::ZERO,
                 ..RaftConfig::new(id(LEADER))
             },
@@ -150,7 +149,7 @@ fn responses(effects: Vec<ReplicaEffect>) -> BenchReplicationResponses {
                     history_after: None,
                     execution_fails: false,
                     replicator_level: Some(LEVEL),
-                    has_executor: false,
+                    executor: ReportedExecutor::None,
                     is_watched: false,
                     reserved_bytes: None,
                 };

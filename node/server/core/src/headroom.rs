@@ -8,6 +8,12 @@ const SEGMENTS: u64 = 3;
 /// The headroom is at most a quarter of the volume, however large the snapshots are.
 const HEADROOMS_PER_VOLUME: u64 = 4;
 
+/// The free space at which a node with a snapshot of that size counts as full.
+pub fn headroom_bytes(volume_bytes: u64, snapshot_bytes: u64) -> u64 {
+    let wanted = SEGMENTS * sealed_segment_bytes(volume_bytes) + snapshot_bytes;
+    wanted.min(volume_bytes / HEADROOMS_PER_VOLUME)
+}
+
 /// The result of the last measurement of the volume.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReplicatorDiskHeadroom {
@@ -19,8 +25,7 @@ pub(crate) struct ReplicatorDiskHeadroom {
 
 impl ReplicatorDiskHeadroom {
     pub(crate) fn measure(volume_bytes: u64, free_bytes: u64, log_bytes: u64, snapshot_bytes: u64) -> Self {
-        let wanted = SEGMENTS * sealed_segment_bytes(volume_bytes) + snapshot_bytes;
-        let headroom = wanted.min(volume_bytes / HEADROOMS_PER_VOLUME);
+        let headroom = headroom_bytes(volume_bytes, snapshot_bytes);
         Self {
             log_bytes_max: log_bytes.saturating_add(free_bytes).saturating_sub(headroom),
             is_reached: free_bytes < headroom,

@@ -13,13 +13,25 @@ use crate::metadata_file::{self, MetadataFileValue};
 /// The point after which a member has every operation. The default is the beginning of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RetainedHistoryStart {
-    /// The last entry before the history. Leaders compare members by it.
+    /// The last entry before the history. Leaders compare members by it. A replicator knows no entries, so for a history that begins with
+    /// a replicator's log, it is an estimate, which is 0 only for the beginning of the cluster.
     pub entry: LogIndex,
     /// The last operation before the history.
     pub position: OperationPosition,
 }
 
 impl RetainedHistoryStart {
+    /// The start at which a replicator's log begins, with the entry of this start as the estimate.
+    pub(crate) fn moved_to(self, position: OperationPosition) -> Self {
+        if position.index == OperationIndex(0) {
+            return Self::default();
+        }
+        Self {
+            entry: self.entry.max(LogIndex(1)),
+            position,
+        }
+    }
+
     /// Reads it from the directory of a node; `None` unless that has moved its history.
     pub fn load(disk: &mut dyn DiskBackend) -> Result<Option<Self>, StorageOpenError> {
         metadata_file::load(disk)
@@ -46,6 +58,23 @@ impl MetadataFileValue for RetainedHistoryStart {
             entry: LogIndex(from.try_get_u64_le().ok()?),
             position: OperationPosition::decode(&mut from).ok()?,
         })
+    }
+}
+
+/// The file `replicator-cap`: the replicator that connected last has a cap. So a node that starts while its replicator is down goes on
+/// compacting its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReplicatorHasCap;
+
+impl MetadataFileValue for ReplicatorHasCap {
+    const FILE: DataFileName = DataFileName::named("replicator-cap");
+    const MAGIC: &[u8; 8] = b"raftlogc";
+    const WRITE_OP_ID: DiskOpId = DiskOpId(u64::MAX - 3);
+
+    fn encode(&self, _: &mut Vec<u8>) {}
+
+    fn decode(_: &[u8]) -> Option<Self> {
+        Some(Self)
     }
 }
 

@@ -7,10 +7,12 @@
 //! next [`NodeInput::Tick`] is due.
 
 mod api;
+mod clock_file;
 mod cluster_member;
 mod divergence;
 mod feed;
 mod force_new_cluster;
+mod founder_guard;
 mod headroom;
 mod history_file;
 mod join;
@@ -29,6 +31,7 @@ mod store;
 mod tests;
 
 use raftlog_application::RaftReplica;
+use raftlog_application::archiver::LatestArchiverCalls;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
 use raftlog_storage::identity::DataDirectoryIdentity;
@@ -40,7 +43,7 @@ use rand_chacha::ChaCha8Rng;
 pub use api::{
     AppendCondition, AppendConditionStats, BootstrapRejection, CommittedConsumerTable, CommittedProposal,
     CompletedSnapshot, ConsumerCheckpointCounts, ConsumerTableStats, DiskProblems, ElectionCause,
-    EventStoreObstacle, ExecutorQueryRejection, ExecutorSnapshotDescriptor, ExpiryPolicy, FromReplicator,
+    ExecutorQueryRejection, ExecutorSnapshotDescriptor, ExpiryPolicy, FeatureObstacle, FromReplicator,
     HistoryCopyRequest, HistoryOffer, HistoryState, IdempotencyKeyStats, InstallSnapshot,
     InstallSnapshotResponse, InstallSnapshotStatus, LeaderInfo, LeaderTransferError, LeaderTransferResponse,
     LeadershipUpdate, LogRetentionStatus, MemberChangeStep, MemberProgress, MembershipChange,
@@ -56,6 +59,7 @@ pub use api::{
 pub use cluster_member::HANDOVER_WAIT_MAX;
 pub use divergence::StateMachineDivergenceDetector;
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
+pub use headroom::headroom_bytes;
 pub use history_file::RetainedHistoryStart;
 pub use notice::NodeDiagnosticNotice;
 pub use saved_snapshot::{SnapshotBackupError, VerifiedSnapshotBackup};
@@ -67,6 +71,8 @@ use store::{NodeStorage, NodeStorageEvent};
 
 /// The ID of the operation that writes the identity file. The IDs of the log's operations count from 1.
 const STORE_IDENTITY: DiskOpId = DiskOpId(u64::MAX);
+/// The ID of the operation that records a call for another member.
+const STORE_CALLER: DiskOpId = DiskOpId(u64::MAX - 5);
 
 /// The deterministic core of one node.
 #[derive(Debug)]
@@ -81,8 +87,7 @@ pub struct NodeCore {
     /// Inputs of clients that wait for the feature level, or for the first responses to a new leader, in order. The runtime bounds the
     /// requests in progress.
     deferred: Vec<NodeInput>,
-    /// The time at which the deferred inputs stop waiting; [`MonotonicTime::NEVER`] if they wait for an event, such as the commit of the level.
-    deferred_until: MonotonicTime,
+    archiver_calls: LatestArchiverCalls,
     stopped: bool,
 }
 
@@ -148,7 +153,7 @@ impl NodeCore {
     pub fn deadline(&self) -> MonotonicTime {
         match &self.state {
             NodeMembershipPhase::Joining(joining) => joining.deadline(),
-            NodeMembershipPhase::Member(member) => member.deadline().min(self.deferred_until),
+            NodeMembershipPhase::Member(member) => member.deadline(),
         }
     }
 
@@ -167,7 +172,13 @@ impl NodeCore {
         }
         match input {
             NodeInput::Disk(STORE_IDENTITY, result) => self.identity_stored(now, result),
+            // Without the file, the next start waits for the next call.
+            NodeInput::Disk(STORE_CALLER, _) => {}
             NodeInput::Disk(id, result) => self.disk_done(now, id, result),
+            NodeInput::CalledAsAnotherMember {
+                cluster_id,
+                bootstrap,
+            } => self.called_as_another_member(now, cluster_id, &bootstrap),
             NodeInput::Bootstrap {
                 id,
                 cluster_id,
@@ -187,20 +198,24 @@ impl NodeCore {
         };
         let store = &mut self.store;
         let outputs = &mut self.outputs;
-        let is_deferred = || !self.deferred.is_empty() || member.raft().proposals_wait_until(now).is_some();
+        let is_deferred = || !self.deferred.is_empty() || member.raft().defers_proposals();
         match input {
             NodeInput::Submit(_) | NodeInput::StreamClosed(_) if is_deferred() => {
                 self.deferred.push(input);
             }
             NodeInput::Submit(request) => member.raft_mut().submit(now, request),
-            NodeInput::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
+            NodeInput::WallClock(wall_clock) => {
+                member.raft_mut().set_wall_clock(now, wall_clock);
+                store.store_clock_jumps(member.raft().clock_jumps());
+            }
             NodeInput::VolumeMeasured { bytes, free_bytes } => {
                 member.volume_measured(bytes, free_bytes, store);
             }
             NodeInput::HistoryCopied { id, operations } => member.history_copied(id, operations, store),
             NodeInput::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
-            NodeInput::ArchiverCalled(call) => member.raft_mut().archiver_called(now, call),
-            NodeInput::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
+            NodeInput::ExpiryRules(rules) => member.set_expiry_rules(rules),
+            NodeInput::ArchiverCalled(call) => self.archiver_calls.note(now, call),
+            NodeInput::RaiseFeatureLevel => member.raft_mut().request_feature_level_raise(now),
             NodeInput::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
             NodeInput::Tick => {
                 if let Some(event) = member.tick(now, store, outputs) {
@@ -245,6 +260,7 @@ impl NodeCore {
             NodeInput::PeerReport { .. }
             | NodeInput::Disk(..)
             | NodeInput::Bootstrap { .. }
+            | NodeInput::CalledAsAnotherMember { .. }
             | NodeInput::Invited { .. } => {}
         }
     }
@@ -272,9 +288,7 @@ impl NodeCore {
     /// Handles the deferred inputs, unless they still have to wait.
     fn release_deferred(&mut self, now: MonotonicTime) {
         let raft = self.raft().filter(|_| !self.deferred.is_empty());
-        let until = raft.and_then(|raft| raft.proposals_wait_until(now));
-        self.deferred_until = until.unwrap_or(MonotonicTime::NEVER);
-        if until.is_none() {
+        if !raft.is_some_and(|raft| raft.defers_proposals()) {
             for input in std::mem::take(&mut self.deferred) {
                 self.handle_member(now, input);
             }

@@ -1,6 +1,7 @@
 //! Opens a node's data directory and starts the node in the state that the directory holds.
 
 use raftlog_application::RaftReplica;
+use raftlog_application::archiver::LatestArchiverCalls;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
@@ -10,7 +11,9 @@ use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 use super::api::{NodeConfig, NodeLimits, NodeOutput};
-use super::cluster_member::{ExpirySupervisor, JoinedNodeCore, MemberInitialState, MemberRemovalState};
+use super::cluster_member::{
+    ExpirySupervisor, HistoryPolicy, JoinedNodeCore, MemberInitialState, MemberRemovalState,
+};
 use super::joining::ClusterJoinState;
 use super::joining::formation::ClusterFormationState;
 use super::log_budget::LogSizeBudget;
@@ -38,7 +41,7 @@ impl NodeCore {
         let settings = recovery::NodeRecoveryConfig {
             limits: config.limits,
             supports: config.supports,
-            retain_all: Some(config.retain_all),
+            is_node: true,
         };
         let (store, recovered) = recovery::recover(disk, &identity, settings, &log_budget)?;
         let node = config.node;
@@ -74,7 +77,7 @@ impl NodeCore {
             outputs,
             stopped: false,
             deferred: Vec::new(),
-            deferred_until: MonotonicTime::NEVER,
+            archiver_calls: LatestArchiverCalls::default(),
         })
     }
 }
@@ -105,6 +108,8 @@ pub(super) fn start_member(
         base_replicated_state,
         log_size,
         reserved_bytes,
+        has_cap,
+        clock_jumps,
         corruptions: _,
     } = recovered;
     let base = log.base().position.index;
@@ -112,6 +117,7 @@ pub(super) fn start_member(
     let mut raft = RaftReplica::new(raft_config, hard_state, log, random.clone(), now);
     raft.set_subjects_max(config.limits.subjects_max);
     raft.set_history_start(history_start);
+    raft.set_clock_jumps(clock_jumps);
     if suspect {
         raft.set_suspect();
     }
@@ -124,6 +130,10 @@ pub(super) fn start_member(
         bootstrap: MembershipConfig::new(LogIndex(0), identity.bootstrap.clone()),
         was_listed,
         removal: MemberRemovalState::new(identity.removed_by),
+        policy: HistoryPolicy {
+            retain_all: config.retain_all,
+            has_cap,
+        },
         earlier_appends: appends,
         expiry: ExpirySupervisor::new(config.expiry.clone(), now),
         log_budget,
@@ -140,7 +150,8 @@ pub(super) fn start_member(
 
 fn start_joining(config: &NodeConfig, id: MemberId, now: MonotonicTime) -> ClusterJoinState {
     let member = own_member(config, id);
-    let mut formation = ClusterFormationState::new(member, config.initial_peers.clone(), now);
+    let mut formation =
+        ClusterFormationState::new(member, config.initial_peers.clone(), config.formation_wait, now);
     if config.was_removed {
         formation.forbid_forming();
     }
@@ -180,10 +191,8 @@ fn raft_config(
         heartbeat_interval: config.heartbeat_interval,
         lease_reads: config.lease_reads,
         supported_levels: config.supports,
-        feature_level_delay: config.feature_level_delay,
         bootstrap_wait: config.bootstrap_wait,
         recent_bytes_max,
-        retain_all: config.retain_all,
         append_bytes_max,
         in_flight_bytes_max: log_budget.in_flight_bytes_max(in_flight_bytes_max),
         uncommitted_bytes_max: log_budget.in_flight_bytes_max(uncommitted_bytes_max.min(reserved_bytes)),

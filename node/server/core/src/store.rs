@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockJumpHistory;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
@@ -14,7 +15,7 @@ use raftlog_storage::{
 };
 
 use crate::headroom::ReplicatorDiskHeadroom;
-use crate::history_file::{ErasureWatermark, RetainedHistoryStart};
+use crate::history_file::{ErasureWatermark, ReplicatorHasCap, RetainedHistoryStart};
 use crate::metadata_file::{MetadataFile, MetadataFileValue as _};
 use crate::snapshot::contents::{self, SnapshotContentsInfo};
 
@@ -27,7 +28,9 @@ pub(super) struct NodeStorage {
     pub(super) wal: Wal<LogEntry>,
     pub(super) snapshots: SnapshotStore,
     pub(super) history: MetadataFile<RetainedHistoryStart>,
+    pub(super) cap: MetadataFile<ReplicatorHasCap>,
     pub(super) erased: MetadataFile<ErasureWatermark>,
+    clock_jumps: MetadataFile<ClockJumpHistory>,
     /// Present while the member moves its history, once the volume was measured.
     pub(super) headroom: Option<ReplicatorDiskHeadroom>,
 }
@@ -54,7 +57,9 @@ impl NodeStorage {
             wal,
             snapshots,
             history: MetadataFile::open(disk)?,
+            cap: MetadataFile::open(disk)?,
             erased: MetadataFile::open(disk)?,
+            clock_jumps: MetadataFile::open(disk)?,
             headroom: None,
         })
     }
@@ -65,7 +70,25 @@ impl NodeStorage {
             .next_op()
             .or_else(|| self.snapshots.next_op())
             .or_else(|| self.history.next_op())
+            .or_else(|| self.cap.next_op())
             .or_else(|| self.erased.next_op())
+            .or_else(|| self.clock_jumps.next_op())
+    }
+
+    /// Whether the replicator had a cap when it last connected.
+    pub(super) fn has_cap(&self) -> bool {
+        self.cap.stored().is_some()
+    }
+
+    pub(super) fn clock_jumps(&self) -> ClockJumpHistory {
+        self.clock_jumps.stored().unwrap_or_default()
+    }
+
+    /// The call has no effect during a write, so it has to be repeated.
+    pub(super) fn store_clock_jumps(&mut self, history: ClockJumpHistory) {
+        if history != self.clock_jumps() {
+            self.clock_jumps.set(Some(history));
+        }
     }
 
     /// The erasures up to this index are applied to the files.
@@ -103,6 +126,12 @@ impl NodeStorage {
         } else if id == RetainedHistoryStart::WRITE_OP_ID {
             self.history.complete(result)?;
             Ok(Vec::new())
+        } else if id == ReplicatorHasCap::WRITE_OP_ID {
+            self.cap.complete(result)?;
+            Ok(Vec::new())
+        } else if id == ClockJumpHistory::WRITE_OP_ID {
+            self.clock_jumps.complete(result)?;
+            Ok(Vec::new())
         } else if SnapshotStore::is_own(id) {
             let events = self.snapshots.complete(id, result)?;
             Ok(events.into_iter().map(NodeStorageEvent::Snapshot).collect())
@@ -137,8 +166,7 @@ impl NodeStorage {
         self.snapshots.first().and_then(contents_of)
     }
 
-    /// For a node that keeps its whole log: if the log begins after a snapshot, that snapshot stays, because new members and empty
-    /// replicators start from it.
+    /// If the log begins after a snapshot, that snapshot stays, because new members and empty replicators start from it.
     pub(super) fn keep_first_snapshot(&mut self) {
         let compacted = self.wal.compacted_through();
         if compacted > LogIndex(0) {
@@ -146,7 +174,7 @@ impl NodeStorage {
         }
     }
 
-    /// The entry after which a node that keeps its whole log can pass on all entries.
+    /// The entry after which the node can pass on all entries.
     pub(super) fn history_start(&self, log: &ReplicaLog) -> LastCompactedEntryInfo {
         if self.wal.compacted_through() == LogIndex(0) {
             return LastCompactedEntryInfo::default();
@@ -172,7 +200,8 @@ impl NodeStorage {
 
     /// A log line that says which operations a node loses with the corrupt snapshot at this index; `None` unless its history began there.
     pub(super) fn lost_history(&self, corrupt: LogIndex, log: &ReplicaLog) -> Option<String> {
-        let is_lost = self.history.stored().is_none() && self.snapshots.would_be_first(corrupt);
+        let is_lost =
+            self.history.stored().is_none() && !self.has_cap() && self.snapshots.would_be_first(corrupt);
         is_lost.then(|| {
             let index = self.history_start(log).operation_index;
             format!(
@@ -187,14 +216,18 @@ impl NodeStorage {
         self.wal.is_full_disk()
             || self.snapshots.is_full_disk()
             || self.history.is_full_disk()
+            || self.cap.is_full_disk()
             || self.erased.is_full_disk()
+            || self.clock_jumps.is_full_disk()
     }
 
     /// Tries the writes again that failed because the disk was full.
     pub(super) fn retry(&mut self) -> Option<WalEvent<LogEntry>> {
         self.snapshots.retry();
         self.history.retry();
+        self.cap.retry();
         self.erased.retry();
+        self.clock_jumps.retry();
         self.wal.retry()
     }
 }

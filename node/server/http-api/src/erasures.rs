@@ -59,6 +59,8 @@ fn parse(body: Bytes) -> Result<v1::EraseRequest, HttpProblem> {
         before_micros: before.transpose()?.map(UserTimestamp::start_micros),
         through: selection.through,
         dry_run: false,
+        force: selection.force.unwrap_or(false),
+        ignore_original_time: selection.ignore_original_time.unwrap_or(false),
     })
 }
 
@@ -82,7 +84,14 @@ pub(crate) async fn progress(
         done: progress.done,
         index: progress.index,
         members: progress.members.iter().map(member_erasure).collect(),
-        not_checked: &["removed members", "archive", "backups", "copies of readers"],
+        has_archive: progress.members.iter().any(|member| member.knows_archive),
+        not_checked: &[
+            "removed members",
+            "archive",
+            "backups",
+            "logs",
+            "copies of readers",
+        ],
     };
     Ok(GET_ERASURE.response(StatusCode::OK, &response))
 }

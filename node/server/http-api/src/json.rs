@@ -9,13 +9,12 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
+pub use raftlog_replicate_log::timestamp::UserTimestamp;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 
 /// The end of the year 9999, beyond which RFC 3339 has no times.
 const MICROS_MAX: u64 = 253_402_300_799_999_999;
-
-const NANOS_PER_MICRO: u16 = 1_000;
 
 /// Most responses without operations fit into a buffer of this size.
 const SHORT_RESPONSE_BYTES: usize = 128;
@@ -30,38 +29,6 @@ impl Serialize for TimestampJson {
         }
         let time = UNIX_EPOCH + Duration::from_micros(self.0.min(MICROS_MAX));
         serializer.collect_str(&humantime::format_rfc3339_micros(time))
-    }
-}
-
-/// A time that a user has given. It can lie between two microseconds, unlike the time of an operation.
-#[derive(Clone, Copy, Debug)]
-pub struct UserTimestamp {
-    unix_nanos: i128,
-}
-
-impl UserTimestamp {
-    /// Parses RFC 3339.
-    pub fn parse(text: &str) -> Option<Self> {
-        // A `jiff::Timestamp` ends before the last day of the year 9999, which clients send to mean "never".
-        let pieces = jiff::fmt::temporal::Pieces::parse(text).ok()?;
-        let local = pieces.date().to_datetime(pieces.time()?);
-        let offset = jiff::SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
-        let epoch = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
-        let unix_nanos = (local.duration_since(epoch) - offset).as_nanos();
-        Some(Self { unix_nanos })
-    }
-
-    /// Unix time in microseconds, rounded up: a range that starts here has no earlier operation.
-    pub fn start_micros(self) -> u64 {
-        let micros = u128::try_from(self.unix_nanos)
-            .unwrap_or(0)
-            .div_ceil(NANOS_PER_MICRO.into());
-        u64::try_from(micros).unwrap_or(u64::MAX)
-    }
-
-    /// Unix time in microseconds, rounded down: a range that ends here has no later operation.
-    pub fn end_micros(self) -> i64 {
-        i64::try_from(self.unix_nanos.div_euclid(NANOS_PER_MICRO.into())).unwrap_or(i64::MAX)
     }
 }
 

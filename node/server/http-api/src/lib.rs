@@ -42,4 +42,4 @@ pub use metrics::HttpApiMetrics;
 pub use model::consumer_responses::{ConsumerJson, ConsumerQueueJson, ConsumerSubjectProgressJson};
 pub use model::status::{KnownLeaderJson, NodeStatusJson};
 pub use settings::{HostName, HttpApiConfig, WebOrigin};
-pub use submit::{CloudEventError, cloud_event_operation};
+pub use submit::{CloudEventError, cloud_event_operation, is_dead_letter};

@@ -74,15 +74,16 @@ impl HttpApi {
                 async { Ok::<_, Infallible>(response.await) }
             }
         });
+        let timer = connection.request_timer();
         let served = {
             let mut serving = pin!(
                 http1::Builder::new()
-                    .timer(connection.request_timer())
+                    .timer(timer.clone())
                     // In the client's pool, this connection would still fail after a renewal.
                     .keep_alive(!caller.channel().has_rejected_certificate())
                     .max_buf_size(HEADER_BYTES_MAX)
                     .max_header_size(HEADER_BYTES_MAX)
-                    .serve_connection(TokioIo::new(&mut connection), service)
+                    .serve_connection(TokioIo::new(&mut connection), timer.observe(service))
             );
             tokio::select! {
                 biased;

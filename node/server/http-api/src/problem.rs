@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use raftlog_proto::reason::{self, Retry};
 use serde_json::{Value, json};
-use tonic::{Code, Status};
+use tonic::Status;
 use tonic_types::StatusExt as _;
 
 use crate::model::problem::{FailedAppendOutcome, HttpProblemDetailsJson};
@@ -73,9 +73,11 @@ impl HttpProblem {
             }
             reason::OUT_OF_RANGE if metadata.contains_key("expired_through") => StatusCode::GONE,
             reason::OUT_OF_RANGE if !metadata.contains_key("first_index") => StatusCode::NOT_FOUND,
-            reason::OUT_OF_RANGE | reason::CONDITION_TOO_OLD | reason::WRONG_CLUSTER | reason::OTHER_PAST => {
-                StatusCode::GONE
-            }
+            reason::OUT_OF_RANGE
+            | reason::CONDITION_TOO_OLD
+            | reason::WRONG_CLUSTER
+            | reason::OTHER_PAST
+            | reason::SEQUENCE_FORGOTTEN => StatusCode::GONE,
             reason::CONDITION_FAILED => StatusCode::PRECONDITION_FAILED,
             reason::IDEMPOTENCY_KEY_REUSED => StatusCode::UNPROCESSABLE_ENTITY,
             reason::BACKPRESSURE => StatusCode::TOO_MANY_REQUESTS,
@@ -130,6 +132,9 @@ impl HttpProblem {
                 detail.push_str(" (over HTTP: the same Idempotency-Key)");
                 Some(FailedAppendOutcome::Unknown)
             }
+            HttpRequestKind::Submission if self.reason == reason::SEQUENCE_FORGOTTEN => {
+                Some(FailedAppendOutcome::Unknown)
+            }
             HttpRequestKind::Submission => Some(FailedAppendOutcome::No),
             HttpRequestKind::EventStream { .. } | HttpRequestKind::Other => None,
         };
@@ -166,7 +171,7 @@ impl HttpProblem {
         if let HttpRequestKind::EventStream { last_id } = asked
             && self.is_temporary()
         {
-            let position = last_id.as_deref().map(events::position_event).unwrap_or_default();
+            let position = last_id.as_deref().map_or_default(events::position_event);
             return json::typed(
                 events::CONTENT_TYPE,
                 [position.into_bytes(), self.last_event()].concat(),
@@ -195,12 +200,7 @@ impl From<Status> for HttpProblem {
         if let Some(info) = status.get_details_error_info() {
             return Self::of_service(info.reason, detail, info.metadata.into_iter().collect());
         }
-        let reason = match status.code() {
-            // A replicator or a leader of an earlier version.
-            Code::Unimplemented => reason::FEATURE_UNAVAILABLE,
-            _ => reason::TIMED_OUT,
-        };
-        Self::of_service(reason.to_owned(), detail, BTreeMap::new())
+        Self::of_service(reason::TIMED_OUT.to_owned(), detail, BTreeMap::new())
     }
 }
 

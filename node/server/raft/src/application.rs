@@ -26,7 +26,7 @@ pub trait RaftApplication: Debug + Sized {
     /// The state that results from the entries of a log.
     type State: RaftLogState<Entry = Self::Entry>;
     /// The data that every message carries for the application of its receiver.
-    type Attachment: Copy + Debug;
+    type Attachment: Clone + Debug;
     /// The application's own effects, which leave in order with those of consensus.
     type Effect: Debug;
 

@@ -54,12 +54,10 @@ pub struct RaftConfig {
     pub lease_reads: bool,
     /// Feature levels that this member supports; binaries keep the default.
     pub supported_levels: FeatureLevelRange,
-    /// How long all members have to support a higher feature level before a leader raises it. Until then, an upgrade can be undone.
-    pub feature_level_delay: Duration,
-    /// How long the members of a new cluster wait for their replicators, so that the first operation has the highest level.
+    /// How long the leader of a new cluster waits for all members and their replicators before it serves.
     pub bootstrap_wait: Duration,
     /// The log on disk keeps the entries that a snapshot covers, and no snapshot replaces it.
-    pub retain_all: bool,
+    pub keeps_history: bool,
 }
 
 impl RaftConfig {
@@ -80,9 +78,8 @@ impl RaftConfig {
             reads_max: 10_000,
             lease_reads: true,
             supported_levels: FeatureLevelRange::default(),
-            feature_level_delay: Duration::from_mins(10),
             bootstrap_wait: Duration::from_secs(3),
-            retain_all: false,
+            keeps_history: false,
         }
     }
 

@@ -10,10 +10,12 @@
 //!
 //! A committed level never goes back. A member that does not support it takes no part: it rejects a log, snapshot or
 //! message of that level before it acknowledges anything or votes.
+//!
+//! Every log begins at level 1, and entries of the early levels are still replayed. But a cluster serves only from
+//! [`FeatureLevel::SERVED_MIN`] on, so code that admits or appends something needs no check for the levels up to that one.
 
 use std::fmt;
 use std::num::NonZeroU8;
-use std::time::Duration;
 
 use thiserror::Error;
 
@@ -24,9 +26,9 @@ use crate::ids::NodeNumber;
 pub struct FeatureLevel(NonZeroU8);
 
 impl FeatureLevel {
-    /// The level at which every log begins, and that of members that state none: their version knows no levels.
+    /// The level at which every log begins.
     pub const FIRST: Self = Self(NonZeroU8::MIN);
-    /// Operations have attributes, so replicators have to support the level as well.
+    /// Operations have attributes.
     pub const ATTRIBUTES: Self = Self(NonZeroU8::MIN.saturating_add(2));
     /// The replicated state has the table of consumers, which the leader's replicator serves.
     pub const CONSUMERS: Self = Self(NonZeroU8::MIN.saturating_add(3));
@@ -36,21 +38,26 @@ impl FeatureLevel {
     pub const FINE_OWNERS: Self = Self(NonZeroU8::MIN.saturating_add(4));
     /// An operation may have more headers.
     pub const MORE_HEADERS: Self = Self::FINE_OWNERS;
-    /// The table of consumers may have leases and long waits, so a planned handover passes running work on.
-    pub const STORED_LEASES: Self = Self::FINE_OWNERS;
     /// Members that keep all operations store them once, in the chunks of their replicators.
     pub const CHUNKS: Self = Self::FINE_OWNERS;
-    /// The hash of the content that is stored with an idempotency key leaves out the trace context.
-    pub const UNTRACED_KEYS: Self = Self::FINE_OWNERS;
-    /// Operations may expire, and consumers have further settings and larger tables. Archivers have to support it as well.
+    /// Operations may expire, and consumers have further settings and larger tables.
     pub const EXPIRY: Self = Self(NonZeroU8::MIN.saturating_add(5));
     /// A consumer may have more open queues than fit into one entry.
     pub const QUEUE_POOL: Self = Self(NonZeroU8::MIN.saturating_add(5));
-    /// The highest level that a cluster which keeps all operations reaches without a command. Higher levels may change how it stores its
-    /// history, so its owner chooses the time.
-    pub const AUTOMATIC_WITH_HISTORY: Self = Self::CONSUMERS;
+    /// Schedules and expiry work with every executor.
+    pub const ANY_EXECUTOR: Self = Self(NonZeroU8::MIN.saturating_add(6));
+    /// No member has a version that drops operations without a cap, so a member that lacks some waits for them.
+    pub const KEPT_BY_DEFAULT: Self = Self(NonZeroU8::MIN.saturating_add(6));
+    /// Every member accepts resume tokens that name their filter.
+    pub const FILTERED_TOKENS: Self = Self(NonZeroU8::MIN.saturating_add(6));
+    /// Fired schedules and outputs store an ID that comes from their cause.
+    pub const DERIVED_IDS: Self = Self(NonZeroU8::MIN.saturating_add(6));
+    /// The replicated state has the last operation before its level.
+    pub const DATED_RAISE: Self = Self(NonZeroU8::MIN.saturating_add(6));
+    /// The lowest level at which a cluster serves. A leader below it raises the level before it admits anything.
+    pub const SERVED_MIN: Self = Self(NonZeroU8::MIN.saturating_add(5));
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self(NonZeroU8::MIN.saturating_add(5));
+    pub const LATEST: Self = Self(NonZeroU8::MIN.saturating_add(6));
     /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is that
     /// the replicated state counts its entries.
     pub const REHEARSED: Self = Self(Self::LATEST.0.saturating_add(1));
@@ -63,7 +70,7 @@ impl FeatureLevel {
         }
     }
 
-    /// Whether a cluster can have this level. Version 0.1.0 would decode level 2 by the rules of its tests, so no cluster has it.
+    /// Whether a cluster can have this level. No release has level 2.
     pub const fn is_used(self) -> bool {
         self.get() != 2
     }
@@ -95,11 +102,7 @@ pub enum FeatureLevelBlocker {
     OldNode(NodeNumber),
     /// This member's replicator is not connected, so it may be of any version.
     NoReplicator(NodeNumber),
-    /// This member's replicator does not support a higher level.
-    OldReplicator(NodeNumber),
-    /// All members support a higher level. For this long, the upgrade can still be undone.
-    Delay(Duration),
-    /// All members support a higher level, which is above [`FeatureLevel::AUTOMATIC_WITH_HISTORY`].
+    /// All members support a higher level, and nobody has asked for it. Until then, the upgrade can be undone.
     Command,
     /// The members are confirming their support, or the entry is not committed yet.
     Raising,
@@ -109,11 +112,8 @@ impl FeatureLevelBlocker {
     /// The member that blocks the raise of the level.
     pub fn node(self) -> Option<NodeNumber> {
         match self {
-            Self::Unresponsive(node)
-            | Self::OldNode(node)
-            | Self::NoReplicator(node)
-            | Self::OldReplicator(node) => Some(node),
-            Self::Delay(_) | Self::Command | Self::Raising => None,
+            Self::Unresponsive(node) | Self::OldNode(node) | Self::NoReplicator(node) => Some(node),
+            Self::Command | Self::Raising => None,
         }
     }
 }
@@ -126,20 +126,12 @@ impl fmt::Display for FeatureLevelBlocker {
                 "Node {node} does not answer the leader: start it, or remove it from the cluster"
             ),
             Self::OldNode(node) => write!(f, "Node {node} runs a version without a higher level: upgrade it"),
-            Self::NoReplicator(node) => write!(f, "the replicator of Node {node} is not connected: start it"),
-            Self::OldReplicator(node) => {
-                write!(
-                    f,
-                    "the replicator of Node {node} runs a version without a higher level: upgrade it"
-                )
-            }
-            Self::Delay(remaining) => write!(
+            Self::NoReplicator(node) => write!(
                 f,
-                "the leader raises the level in {} s: wait, or run 'raftctl feature-level raise'",
-                remaining.as_millis().div_ceil(1_000)
+                "the replicator of Node {node} is not connected: start it, with the version of its node"
             ),
             Self::Command => f.write_str(
-                "a cluster with --retain-all raises the level only on command: upgrade the archiver, and run 'raftctl feature-level raise'",
+                "the level rises only on command, because that ends the way back: upgrade any archiver, and run 'raftctl feature-level raise'",
             ),
             Self::Raising => f.write_str("the leader is raising the level: try again in a moment"),
         }
@@ -163,10 +155,10 @@ impl FeatureLevelRange {
         }
     }
 
-    /// The range that is assumed for members that report none.
-    pub const UNSTATED: Self = Self {
+    /// Up to [`FeatureLevel::SERVED_MIN`]: the older of two versions, in tests.
+    pub const PREVIOUS: Self = Self {
         min: FeatureLevel::FIRST,
-        max: FeatureLevel::FIRST,
+        max: FeatureLevel::SERVED_MIN,
     };
 
     /// Up to [`FeatureLevel::REHEARSED`]: the newer of two versions, in tests.
@@ -245,8 +237,8 @@ mod tests {
             .to_string();
         assert_eq!(
             error,
-            "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version that \
-             supports level 7"
+            "the cluster is at feature level 8, which cannot be lowered, and this version supports levels 1 to 7: run a version that \
+             supports level 8"
         );
     }
 

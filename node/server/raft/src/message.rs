@@ -18,7 +18,7 @@ pub struct RaftMessage<E, T> {
     pub term: Term,
     /// The committed feature level of the sender, whose rules this message follows.
     pub level: FeatureLevel,
-    /// For the receiver's application. Members of earlier versions attach nothing.
+    /// For the receiver's application.
     pub attachment: Option<T>,
     /// The request or response.
     pub body: RaftMessageBody<E>,
@@ -136,7 +136,7 @@ pub struct AppendEntriesResponse {
     pub read_requests: Vec<u64>,
     /// Whether the follower's disk or log is full, so that it may soon accept no more entries.
     pub full: StorageFullStatus,
-    /// The weight of the entries that the follower can still store after it has reported a full disk. Earlier versions have no reserve.
+    /// The weight of the entries that the follower can still store after it has reported a full disk. `None` if it has no reserve.
     pub reserved_bytes: Option<usize>,
     /// Feature levels that the follower supports.
     pub supports: FeatureLevelRange,
@@ -145,14 +145,44 @@ pub struct AppendEntriesResponse {
     pub wants_snapshot_after: Option<LogIndex>,
     /// Set if the follower keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
-    /// The follower's replicator cannot execute operations. Members of earlier versions never report this.
+    /// The follower's replicator cannot execute operations.
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while it is connected.
     pub replicator_level: Option<FeatureLevel>,
-    /// The sender's replicator has an executor, which may keep data outside the log.
-    pub has_executor: bool,
+    /// The executor of the follower's replicator.
+    pub executor: ReportedExecutor,
     /// Clients watch the follower's replicator.
     pub is_watched: bool,
+}
+
+/// The executor that a member's replicator has last reported. Consensus only passes it on to the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ReportedExecutor {
+    /// The replicator has not reported since the start of the node.
+    #[default]
+    Unknown,
+    /// The executor `none`.
+    None,
+    /// The default executor, or `log`.
+    Log,
+    /// An executor that may keep data outside the log.
+    Other,
+}
+
+impl ReportedExecutor {
+    /// The executor with this `kind` in its status.
+    pub fn of_kind(kind: &str) -> Self {
+        match kind {
+            "none" => Self::None,
+            "log" => Self::Log,
+            _ => Self::Other,
+        }
+    }
+
+    /// Whether it is known to be another executor than `none`.
+    pub fn executes(self) -> bool {
+        matches!(self, Self::Log | Self::Other)
+    }
 }
 
 /// A voter's response to a candidate.

@@ -379,7 +379,10 @@ impl NodeCoreTask {
         self.commits
             .observe(&self.summary, &outline, now, &self.io.metrics.commit_seconds);
         self.io.leader_commit.observe(&outline);
-        self.io.timings.observe(&outline, self.commits.times, now);
+        let leader_heard_at = self.node.raft().and_then(|raft| raft.leader_heard_at());
+        self.io
+            .timings
+            .observe(&outline, self.commits.times, leader_heard_at, now);
         self.io.peers.set_configuration(&outline.soft_state.configuration);
         let is_urgent = outline.soft_state != self.summary.soft_state;
         self.summary = outline;
@@ -503,7 +506,7 @@ impl NodeCoreTask {
             to,
             term,
             level,
-            wall_clock,
+            wall_clock: wall_clock.as_ref(),
         };
         let own = self.number;
         let receiver = lines::member_name(&self.summary.soft_state.configuration, to);
@@ -589,7 +592,7 @@ impl NodeCoreTask {
         }
     }
 
-    fn respond(&mut self, envelope: RaftMessageEnvelope, response: AppendEntriesResponse) {
+    fn respond(&mut self, envelope: RaftMessageEnvelope<'_>, response: AppendEntriesResponse) {
         let mut response = wire::append_response_to_wire(envelope, response);
         response.affordable_pool_size = Some(self.io.pool_capacity.of_member());
         // A leader that reads too slowly gets another response after its next heartbeat.

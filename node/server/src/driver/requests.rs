@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use smallvec::smallvec;
-
 use crate::grpc::limits::MemoryReservation;
 use crate::handle::{AppendStreamResults, ProposalResultSender, ProposalResults};
 use raftlog_core::{CommittedProposal, ProposalRejection, RequestId};
@@ -34,7 +32,7 @@ impl SubmitRequestTracker {
         let pending = PendingSubmitRequest {
             first,
             // These are placeholders. The caller gets the results only after responses have replaced all of them.
-            results: smallvec![Err(ProposalRejection::LeadershipLost); count],
+            results: std::iter::repeat_n(Err(ProposalRejection::LeadershipLost), count).collect(),
             missing: count,
             recipient,
             _reservation: reservation,

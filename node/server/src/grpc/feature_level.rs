@@ -1,4 +1,4 @@
-//! `RaiseFeatureLevel`: ends the delay before the leader raises the feature level, and waits for the result.
+//! `RaiseFeatureLevel`: asks the leader to raise the feature level, and waits for the result.
 
 use std::time::Duration;
 
@@ -47,9 +47,6 @@ impl ClusterService {
                     self.to_leader(request, leader, origin, Some(timeout)).await?;
                 match client.raise_feature_level(request).await {
                     Ok(response) => Ok(response.into_inner()),
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        Err(blocked_error(FeatureLevelBlocker::OldNode(leader.node)))
-                    }
                     Err(status) => Err(forward::failure(&address, &status)),
                 }
             }
@@ -63,13 +60,17 @@ impl ClusterService {
         let mut watch = self.core.watch();
         loop {
             watch.mark_unchanged();
-            // The input is repeated in each round, because the delay begins again if a member has been away for a moment.
+            // The input is repeated in each round, because the request lapses if a member has been away for a moment.
             self.core.input(NodeInput::RaiseFeatureLevel).await;
             let status = self.core.status().await;
-            if status.feature_level > previous || status.feature_level >= Some(status.supports.max()) {
-                return Ok(wire::level_to_wire(status.feature_level));
+            let level = wire::level_to_wire(status.feature_level);
+            if status.feature_level >= Some(status.supports.max()) {
+                return Ok(level);
             }
             match status.feature_level_blocker {
+                Some(blocker) if blocker.node().is_some() && status.feature_level > previous => {
+                    return Ok(level);
+                }
                 Some(blocker) if blocker.node().is_some() => return Err(blocked_error(blocker)),
                 Some(_) if watch.changed().await.is_ok() => {}
                 _ => {

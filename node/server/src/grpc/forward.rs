@@ -3,13 +3,11 @@
 
 use std::error::Error;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use raftlog_access::{AccessGuard, CallerIdentity, Permission};
 use raftlog_proto::http2::ABANDONED_CALLS_MAX;
-use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_trace::TraceContext;
@@ -21,7 +19,7 @@ use tonic::{Code, Request, Status, TimeoutExpired};
 use crate::grpc::origin::{FORWARDED_BY, FORWARDED_TO, RequestCallerInfo};
 use crate::grpc::rejection;
 use crate::handle::NodeCoreHandle;
-use crate::peers::addresses::PeerAddressBook;
+use crate::peers::connect::PeerDialer;
 use crate::peers::connections::{PeerConnection, PeerConnectionPool};
 use raftlog_core::LeaderInfo;
 
@@ -31,6 +29,16 @@ const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(1);
 /// Whether another node sent this request.
 pub(crate) fn is_from_node(headers: &HeaderMap) -> bool {
     headers.contains_key(FORWARDED_BY)
+}
+
+/// Marks a request that has arrived at `--peer-listen`.
+#[derive(Clone, Copy)]
+pub(super) struct OnPeerPort;
+
+#[expect(clippy::unnecessary_wraps, reason = "the signature of an interceptor")]
+pub(super) fn mark_peer_port(mut request: Request<()>) -> Result<Request<()>, Status> {
+    request.extensions_mut().insert(OnPeerPort);
+    Ok(request)
 }
 
 /// A request whose metadata name the node that forwards it and the member that it is for, and its timeout.
@@ -54,9 +62,7 @@ pub(super) fn request<T>(message: T, by: NodeNumber, to: MemberId, timeout: Opti
 pub(crate) struct LeaderForwarder {
     core: NodeCoreHandle,
     leader: watch::Receiver<Option<MemberId>>,
-    addresses: Arc<PeerAddressBook>,
     guard: AccessGuard,
-    timeout: Duration,
     connections: PeerConnectionPool,
     /// The number of calls that were cancelled or have failed. At [`ABANDONED_CALLS_MAX`], the connection is replaced and the count begins
     /// again.
@@ -122,23 +128,21 @@ impl LeaderForwarder {
     pub(crate) fn new(
         core: NodeCoreHandle,
         leader: watch::Receiver<Option<MemberId>>,
-        addresses: Arc<PeerAddressBook>,
+        dialer: PeerDialer,
         guard: AccessGuard,
         timeout: Duration,
     ) -> Self {
         Self {
-            connections: PeerConnectionPool::new(addresses.dialer.clone(), timeout),
+            connections: PeerConnectionPool::new(dialer, timeout),
             leader,
             core,
-            addresses,
             guard,
-            timeout,
             abandoned: AtomicUsize::new(0),
         }
     }
 
-    /// Builds the request for the leader. It carries the client's identity if the connection uses TLS and the leader accepts identities. If
-    /// it cannot, and the leader needs the identity, the error tells the client to ask the leader itself.
+    /// Builds the request for the leader. It carries the client's identity if the connection uses TLS. If it does not, and
+    /// the leader needs the identity, the error tells the client to ask the leader itself.
     pub(crate) fn request<T>(
         &self,
         message: T,
@@ -153,9 +157,8 @@ impl LeaderForwarder {
         } = hop;
         let node = self.core.published().node;
         let mut request = request(message, node, leader.member_id, timeout);
-        let is_trusted = uses_tls && self.addresses.accepts_identities(leader.member_id);
         match &origin.identity {
-            Some(identity) if is_trusted => raftlog_access::add_identity(request.metadata_mut(), identity),
+            Some(identity) if uses_tls => raftlog_access::add_identity(request.metadata_mut(), identity),
             None | Some(CallerIdentity::Anonymous) => {}
             Some(_) if needed.is_anonymous(&self.guard) => {}
             Some(_) => return Err(rejection::no_leader(Some(leader))),
@@ -163,34 +166,10 @@ impl LeaderForwarder {
         Ok(request)
     }
 
-    /// The leader's status, which every version gives to every caller.
-    pub(crate) async fn status_of(&self, leader: &LeaderInfo) -> Result<v1::NodeStatus, Status> {
-        let mut client = OperationsClient::new(self.connection(leader)?.channel);
-        let request = request(
-            v1::GetStatusRequest {},
-            self.core.published().node,
-            leader.member_id,
-            None,
-        );
-        let status = match tokio::time::timeout(self.timeout, client.get_status(request)).await {
-            Ok(Ok(response)) => response.into_inner().status,
-            Ok(Err(status)) => {
-                return Err(unreachable(
-                    &leader.client_address,
-                    &raftlog_text::root_cause(&status),
-                ));
-            }
-            Err(_) => return Err(unreachable(&leader.client_address, "it does not answer")),
-        };
-        status
-            .filter(|status| status.member_id == leader.member_id.get())
-            .ok_or_else(|| unreachable(&leader.client_address, "another node is at its address"))
-    }
-
     /// A connection to the leader: the existing connection, or a new connection that opens on first use.
     pub(crate) fn connection(&self, leader: &LeaderInfo) -> Result<PeerConnection, Status> {
         let reset = |abandoned| (abandoned >= ABANDONED_CALLS_MAX).then_some(0);
-        if self.abandoned.fetch_update(Relaxed, Relaxed, reset).is_ok() {
+        if self.abandoned.try_update(Relaxed, Relaxed, reset).is_ok() {
             self.connections.forget(leader.member_id);
         }
         let address = self.address(leader);
@@ -200,11 +179,11 @@ impl LeaderForwarder {
         connection.map_err(|why| unreachable(&address, &why.to_string()))
     }
 
-    /// The leader's port for members, unless the leader is of the first released version, which serves clients only at its other port.
+    /// The leader's port for members, or its port for clients while this node's configuration does not list it.
     fn address(&self, leader: &LeaderInfo) -> String {
         let status = self.core.published();
         let member = status.configuration.member(leader.member_id);
-        match member.filter(|_| self.addresses.accepts_identities(leader.member_id)) {
+        match member {
             Some(member) => member.peer_address.clone(),
             None => leader.client_address.clone(),
         }
@@ -256,9 +235,9 @@ pub(crate) fn failure(address: &str, status: &Status) -> Status {
         return unreachable(address, &raftlog_text::root_cause(status));
     }
     match status.code() {
-        // A leader of an earlier version does not have the method.
+        // During an upgrade, the leader may lack a new method.
         Code::Unimplemented => Status::unimplemented(status.message()),
-        // A leader of an earlier version gives these codes without a reason: the connection is not broken.
+        // gRPC itself gives these codes without a reason: the connection is not broken.
         Code::DeadlineExceeded => error::status(status.code(), reason::TIMED_OUT, status.message()),
         Code::InvalidArgument | Code::OutOfRange => {
             error::status(status.code(), reason::INVALID_REQUEST, status.message())
@@ -349,10 +328,6 @@ mod tests {
         assert!(is_forwarded(request.metadata(), own).unwrap());
         let rejected = is_forwarded(request.metadata(), other).unwrap_err();
         assert_eq!(error::reason_of(&rejected).as_deref(), Some(reason::NO_LEADER));
-        // A node of an earlier version gives no receiver.
-        let mut from_earlier_version = MetadataMap::new();
-        from_earlier_version.insert(FORWARDED_BY, AsciiMetadataValue::from(3));
-        assert!(is_forwarded(&from_earlier_version, own).unwrap());
         assert!(!is_forwarded(&MetadataMap::new(), own).unwrap());
     }
 }

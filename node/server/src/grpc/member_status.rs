@@ -44,8 +44,8 @@ impl MemberStatusClient {
         }
     }
 
-    /// The status of the member that the metadata name. `None` if they name no other member that serves the call: this node then returns
-    /// its own status, as earlier versions do.
+    /// The status of the member that the metadata name. `None` if they name no other member: this node then returns
+    /// its own status.
     pub(crate) async fn requested(&self, metadata: &MetadataMap) -> Result<Option<v1::NodeStatus>, Status> {
         let own = self.core.published();
         let wanted = metadata.get(STATUS_OF_MEMBER).and_then(|id| id.to_str().ok());
@@ -58,15 +58,11 @@ impl MemberStatusClient {
             InFlightCallGuard::try_acquire(&self.calls, CALLS_MAX).ok_or_else(rejection::backpressure)?;
         let limit =
             deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / TIMEOUT_DIVISOR));
-        self.fetch(member, limit).await
+        self.fetch(member, limit).await.map(Some)
     }
 
-    /// The status of another member; `None` if its version does not serve the call.
-    pub(crate) async fn fetch(
-        &self,
-        member: &RaftMember,
-        limit: Duration,
-    ) -> Result<Option<v1::NodeStatus>, Status> {
+    /// The status of another member.
+    pub(crate) async fn fetch(&self, member: &RaftMember, limit: Duration) -> Result<v1::NodeStatus, Status> {
         let own = self.core.published();
         let request = forward::request(v1::GetStatusRequest {}, own.node, member.id, None);
         let failed = |why: &str| {
@@ -88,15 +84,13 @@ impl MemberStatusClient {
         let mut client = OperationsClient::new(connection.channel);
         match tokio::time::timeout(limit, client.get_status(request)).await {
             Ok(Ok(response)) => match response.into_inner().status {
-                Some(status) if status.member_id == member.id.get() => Ok(Some(status)),
+                Some(status) if status.member_id == member.id.get() => Ok(status),
                 _ => {
                     // Only a new connection resolves the name again. A broken connection is replaced by its channel.
                     self.connections.forget(member.id);
                     Err(failed("another node answers there"))
                 }
             },
-            // The first released version serves clients only at its other port.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
             Ok(Err(status)) => Err(failed(&root_cause(&status))),
             Err(_) => Err(failed(&format!("no answer within {} ms", limit.as_millis()))),
         }

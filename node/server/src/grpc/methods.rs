@@ -1,6 +1,5 @@
 //! The methods of the service Operations: for clients, on any node.
 
-use raftlog_access::status::hide_in_node;
 use raftlog_proto::v1::{self, operations_server::Operations};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -79,9 +78,13 @@ impl Operations for OperationsService {
             ),
         };
         // A node that asks on behalf of its client gets the whole status, and hides the parts about operations itself.
-        let is_for_node = forward::is_from_node(request.metadata().as_ref());
-        if !is_for_node && self.guard.hides_operations_from(request.extensions().get()) {
-            hide_in_node(&mut status);
+        // While members may use plaintext, anybody can claim to be one. A port for them alone may be protected in other ways.
+        let is_on_peer_port =
+            self.config.peer_listen.is_none() || request.extensions().get::<forward::OnPeerPort>().is_some();
+        let is_for_node = is_on_peer_port && forward::is_from_node(request.metadata().as_ref());
+        if !is_for_node {
+            let redaction = self.guard.redaction_for(request.extensions().get());
+            redaction.apply_to_node(&mut status);
         }
         Ok(Response::new(v1::GetStatusResponse { status: Some(status) }))
     }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use raftlog_access::AccessGuard;
+use raftlog_access::status::StatusRedaction;
 use raftlog_core::{LeaderInfo, NodeInput, NodeRole};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -71,6 +71,11 @@ impl OperationsService {
         origin.inspect_err(|status| self.metrics.rejected(status))
     }
 
+    /// What the caller does not learn about the executor, whose error may quote the operation of another client.
+    pub(crate) fn redaction_for(&self, origin: &RequestCallerInfo) -> StatusRedaction {
+        self.guard.redaction_for(origin.identity.as_ref())
+    }
+
     /// Logs that this node has received a call of `method`.
     pub(crate) fn log(&self, method: &'static str) {
         self.request_logs.submit.log(SubmitReceivedLogLine {
@@ -99,10 +104,10 @@ impl OperationsService {
     pub(crate) async fn result(
         &self,
         index: OperationIndex,
-        deadline: Option<Instant>,
+        origin: &RequestCallerInfo,
     ) -> Result<OperationExecutionOutcome, Status> {
         let outcome = self
-            .await_result(index, self.results.wait_for(index), deadline)
+            .await_result(index, self.results.wait_for(index), origin)
             .await?;
         self.check_not_parked(index, &outcome)?;
         Ok(outcome)
@@ -127,13 +132,13 @@ impl OperationsService {
         &self,
         index: OperationIndex,
         result: Option<oneshot::Receiver<OperationExecutionOutcome>>,
-        deadline: Option<Instant>,
+        origin: &RequestCallerInfo,
     ) -> Result<OperationExecutionOutcome, Status> {
         let Some(result) = result else {
             let why = "too many results are outstanding, as the executor of this node is far behind";
             return Err(rejection::maybe_executed(index, why));
         };
-        match until(deadline, result).await {
+        match until(origin.execution_deadline(), result).await {
             Some(Ok(result)) => Ok(result),
             Some(Err(_)) => Err(rejection::maybe_executed(index, "this node is stopping")),
             None => {
@@ -142,6 +147,7 @@ impl OperationsService {
                     index,
                     &self.config.replicator_name,
                     replicator,
+                    self.redaction_for(origin),
                 ))
             }
         }

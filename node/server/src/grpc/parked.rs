@@ -213,8 +213,6 @@ fn replicator_response<T>(response: Result<Response<T>, Status>) -> Result<T, St
         if error::reason_of(&status).is_some() {
             // Without the metadata of the replicator's connection.
             Status::with_details(status.code(), status.message(), status.details().to_vec().into())
-        } else if status.code() == Code::Unimplemented {
-            Status::unimplemented("the replicator is of an earlier version: upgrade it")
         } else {
             let why = status.message();
             let message = format!(

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::raft_client::RaftClient;
 use raftlog_proto::v1::{ForwardQueryRequest, QueryRequest, QueryResponse};
 use raftlog_proto::{QUERIES_MAX, error, reason};
@@ -116,15 +115,7 @@ impl StateMachineQueryForwarder {
             query: Some(query.clone()),
         });
         request.set_timeout(limit);
-        let mut answer = RaftClient::new(channel.clone()).forward_query(request).await;
-        if answer
-            .as_ref()
-            .is_err_and(|status| status.code() == Code::Unimplemented)
-        {
-            // A member of version 0.3.0 responds as it would to a client.
-            let request = forward::request(query.clone(), own.node, member.id, Some(limit));
-            answer = OperationsClient::new(channel).query(request).await;
-        }
+        let answer = RaftClient::new(channel).forward_query(request).await;
         let status = match answer {
             Ok(response) => return QueryForwardOutcome::Responded(Ok(response.into_inner())),
             Err(status) => status,

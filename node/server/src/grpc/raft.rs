@@ -4,12 +4,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_process::clock;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::{self, raft_server::Raft};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, Term};
-use raftlog_replicate_log::archivers;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -46,6 +44,8 @@ pub(crate) struct RaftService {
     pub(crate) lifecycle: ShutdownTokens,
     /// Timeout of connections to a member that announces its addresses.
     pub(crate) timeout: Duration,
+    /// The core learns of calls for another member.
+    pub(crate) heeds_other_clusters: bool,
     /// One permit for each announcement that is being verified.
     pub(crate) verifications: Arc<Semaphore>,
     pub(crate) history: Arc<HistoryRequestRouter>,
@@ -68,6 +68,29 @@ impl RaftService {
                 Err(error::with_reason(mismatch.into(), reason::INVALID_REQUEST))
             }
         }
+    }
+
+    /// Like [`Self::check`], for the message of a leader or candidate. One for another member may show that this node has lost its disk.
+    async fn check_addressee(
+        &self,
+        header: Option<&v1::Header>,
+        bootstrap: &[v1::Member],
+    ) -> Result<(MemberId, MemberId), Status> {
+        let checked = self.check(header);
+        if checked.is_err()
+            && self.heeds_other_clusters
+            && let Some(cluster_id) =
+                header::cluster_of_another_member(header, self.core.published().member_id)
+        {
+            let bootstrap = wire::members_from_wire(bootstrap.to_vec()).unwrap_or_default();
+            self.core
+                .input(NodeInput::CalledAsAnotherMember {
+                    cluster_id,
+                    bootstrap,
+                })
+                .await;
+        }
+        checked
     }
 
     /// Checks that a message is for this member, and that the configuration lists its sender.
@@ -120,12 +143,9 @@ impl RaftService {
     /// Passes a message to the core; returns its sender.
     async fn handle_append(&self, request: v1::AppendEntriesRequest) -> Result<MemberId, Status> {
         self.accept_invitation(&request).await?;
-        let (from, to) = self.check(request.header.as_ref())?;
-        let accepts = request
-            .header
-            .as_ref()
-            .is_some_and(|header| header.accepts_identities);
-        self.addresses.set_accepts_identities(from, accepts);
+        let (from, to) = self
+            .check_addressee(request.header.as_ref(), &request.bootstrap)
+            .await?;
         if request.heartbeat {
             let own = self.core.published();
             lines::runs_append_entries(
@@ -252,7 +272,7 @@ impl Raft for RaftService {
         request: Request<v1::RequestVoteRequest>,
     ) -> Result<Response<v1::RequestVoteResponse>, Status> {
         let request = request.into_inner();
-        let (from, to) = self.check(request.header.as_ref())?;
+        let (from, to) = self.check_addressee(request.header.as_ref(), &[]).await?;
         let own = self.core.published();
         lines::runs_request_vote(
             own.node,
@@ -352,19 +372,6 @@ impl Raft for RaftService {
             .query_for_member(&query, timeout)
             .await
             .map(Response::new)
-    }
-
-    async fn report_archiver(
-        &self,
-        request: Request<v1::ReportArchiverRequest>,
-    ) -> Result<Response<v1::ReportArchiverResponse>, Status> {
-        let request = request.into_inner();
-        self.check_listed(request.header.as_ref())?;
-        if let Some(call) = &request.call {
-            let call = archivers::decode(clock::now(), call);
-            self.core.input(NodeInput::ArchiverCalled(call)).await;
-        }
-        Ok(Response::new(v1::ReportArchiverResponse {}))
     }
 
     async fn announce_addresses(

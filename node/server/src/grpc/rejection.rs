@@ -2,10 +2,9 @@
 
 use std::fmt::Display;
 
-use raftlog_application::feature_gate::FeatureGateBlocker;
+use raftlog_access::status::StatusRedaction;
 use raftlog_application::keys::KEY_STEP;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tonic::{Code, Status};
@@ -17,17 +16,12 @@ use raftlog_core::{
     TakeSnapshotError,
 };
 
-/// The name of the feature in rejections.
-pub(crate) const SCHEDULE_FEATURE: &str = "scheduling";
-
 /// The error for a proposal that failed.
 pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
     match rejection {
         ProposalRejection::NotLeader { leader } => no_leader(leader.as_ref()),
         ProposalRejection::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
         ProposalRejection::Backpressure => backpressure(),
-        ProposalRejection::FeatureUnavailable(needed, blocker) => feature_unavailable(needed, blocker),
-        ProposalRejection::SchedulesGated(blocker) => gate_closed(SCHEDULE_FEATURE, &blocker, None),
         ProposalRejection::ConditionFailed { subject, index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_FAILED,
@@ -41,7 +35,7 @@ pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
             reason::CONDITION_TOO_OLD,
             format!(
                 "the leader's history begins at operation {first_index}, which is too late to check unchanged_since; give an index from a \
-                 recent read; --retain-all on nodes and replicators keeps all future operations, but brings back none"
+                 recent read; replicators without a cap keep all future operations, but bring back none"
             ),
             [("first_index", first_index.to_string())],
         ),
@@ -121,34 +115,6 @@ pub(crate) fn log_full(failure: Option<&str>) -> Status {
     error::status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
 }
 
-/// The error for an `Append` below the feature level that it needs.
-pub(crate) fn feature_unavailable(needed: FeatureLevel, why: impl Display) -> Status {
-    let feature = match needed {
-        FeatureLevel::MORE_HEADERS => "an operation with more than 16 headers",
-        FeatureLevel::EXPIRY => SCHEDULE_FEATURE,
-        _ => "Append",
-    };
-    let message =
-        format!("{feature} needs feature level {needed}, which the cluster does not have yet: {why}");
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
-}
-
-/// The error for a feature of level 6 that may not be used now.
-pub(crate) fn gate_closed(
-    feature: &str,
-    blocker: &FeatureGateBlocker,
-    level_blocker: Option<FeatureLevelBlocker>,
-) -> Status {
-    let message = match blocker {
-        FeatureGateBlocker::Level => {
-            let why = level_blocker.unwrap_or(FeatureLevelBlocker::Raising);
-            format!("{feature} needs feature level 6, which the cluster does not have yet: {why}")
-        }
-        FeatureGateBlocker::OldArchiver { .. } => format!("{feature} cannot be used yet, because {blocker}"),
-    };
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
-}
-
 /// The error for a submission whose operation `index` the replicator is done with, and that does not count as executed.
 pub(crate) fn not_executed(index: OperationIndex, cause: NotExecutedReason) -> Status {
     let (cause, why) = match cause {
@@ -199,21 +165,30 @@ pub(crate) fn not_executed_in_time(
     index: OperationIndex,
     name: &str,
     replicator: &ObservedReplicatorStatus,
+    redaction: StatusRedaction,
 ) -> Status {
-    let why = execution_blocker(name, replicator);
+    let why = execution_blocker(name, replicator, redaction);
     let message = format!("operation {index} is committed, but was not executed in time: {why}");
     error::committed_not_executed(Code::DeadlineExceeded, index.0, message)
 }
 
 /// Why the replicator `name` has not executed an operation yet.
-pub(crate) fn execution_blocker(name: &str, replicator: &ObservedReplicatorStatus) -> String {
+pub(crate) fn execution_blocker(
+    name: &str,
+    replicator: &ObservedReplicatorStatus,
+    redaction: StatusRedaction,
+) -> String {
     let executed = replicator.progress.executed_index;
-    execution_failure(name, replicator)
+    execution_failure(name, replicator, redaction)
         .unwrap_or_else(|| format!("the leader's replicator {name} has executed operations up to {executed}"))
 }
 
 /// Why the replicator `name` executes nothing; `None` if it is merely behind, as far as it tells.
-pub(crate) fn execution_failure(name: &str, replicator: &ObservedReplicatorStatus) -> Option<String> {
+pub(crate) fn execution_failure(
+    name: &str,
+    replicator: &ObservedReplicatorStatus,
+    redaction: StatusRedaction,
+) -> Option<String> {
     if !replicator.connected {
         return Some(format!("the leader's replicator {name} is not connected"));
     }
@@ -225,7 +200,7 @@ pub(crate) fn execution_failure(name: &str, replicator: &ObservedReplicatorStatu
                 0 => String::new(),
                 index => format!(" at operation {index}"),
             };
-            format!("{state}{at}: {}", failure.message)
+            format!("{state}{at}: {}", redaction.message(&failure.message))
         }
         None if executor.restore.is_some() => "is restoring a snapshot".to_owned(),
         None if !executor.connected => "is not connected".to_owned(),
@@ -434,7 +409,7 @@ pub(crate) fn bootstrap(rejection: BootstrapRejection) -> Status {
     }
 }
 
-/// Released clients expect a `first_index` with this reason. The subject's history is complete from there on.
+/// Clients expect a `first_index` with this reason. The subject's history is complete from there on.
 fn condition_expired(cutoff: u64) -> Status {
     with_metadata(
         Code::FailedPrecondition,
@@ -452,7 +427,6 @@ fn condition_expired(cutoff: u64) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::feature::FeatureLevel;
     use raftlog_raft::ids::LogIndex;
     use std::sync::Arc;
 
@@ -515,10 +489,11 @@ mod tests {
                 executor,
                 client_port: 6001,
                 directory_level: None,
-                feature_level: Some(FeatureLevel::LATEST),
+                feature_level: Some(raftlog_raft::feature::FeatureLevel::LATEST),
                 retain_all: false,
+                cap: None,
             };
-            let status = not_executed_in_time(OperationIndex(9), "r", &replicator);
+            let status = not_executed_in_time(OperationIndex(9), "r", &replicator, StatusRedaction::NOTHING);
             assert_eq!(
                 status.message(),
                 format!("operation 9 is committed, but was not executed in time: {expected}")
@@ -536,7 +511,7 @@ mod tests {
             (&*info.reason, &*info.metadata["first_index"]),
             (reason::CONDITION_TOO_OLD, "7")
         );
-        assert!(too_old.message().contains("--retain-all"));
+        assert!(too_old.message().contains("without a cap"));
         let full = proposal(ProposalRejection::KeysFull);
         assert_eq!(error::reason_of(&full).as_deref(), Some(reason::BACKPRESSURE));
         assert!(full.message().contains("idempotency keys"));

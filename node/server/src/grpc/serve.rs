@@ -96,6 +96,7 @@ pub(crate) async fn serve(
         None => port.run(for_peers(router), api, clients).await,
         Some(peers) => {
             let second = for_peers(base_router(&services.health.peers, &[RAFT, CLUSTER])?);
+            let operations = InterceptedService::new(operations, super::forward::mark_peer_port);
             let second = second.add_service(operations).add_service(erasures);
             let router = router.add_service(ListParkedOperationsServer(ClusterServer::new(
                 services.cluster.clone(),

@@ -4,6 +4,7 @@
 use std::task::{Context, Poll};
 
 use http_body_util::BodyExt as _;
+use raftlog_proto::{error, reason};
 use raftlog_trace::{Kind, Span, TraceContext};
 use tonic::body::Body;
 use tonic::codegen::BoxFuture;
@@ -98,7 +99,15 @@ fn end(span: &mut Option<Span>, headers: &HeaderMap) {
         span.number("rpc.grpc.status_code", status.code() as u64);
         match status.code() {
             Code::Ok => span.succeed(),
-            _ => span.fail(status.message()),
+            _ => fail(span, &status),
         }
+    }
+}
+
+/// Ends the span of a call that has failed. A collector gets no message that may contain the error of an executor.
+pub(crate) fn fail(span: Span, status: &Status) {
+    match error::reason_of(status).as_deref() {
+        Some(quoting @ (reason::NOT_EXECUTED | reason::BACKPRESSURE)) => span.fail(quoting),
+        _ => span.fail(status.message()),
     }
 }

@@ -45,7 +45,7 @@ struct Http2WindowGrant {
 impl Http2WindowPool {
     fn grant(&self) -> Option<Http2WindowGrant> {
         let mut bytes = 0;
-        let granted = self.0.inner().fetch_update(Relaxed, Relaxed, |granted| {
+        let granted = self.0.inner().try_update(Relaxed, Relaxed, |granted| {
             bytes = (POOL_BYTES - u32::try_from(granted).ok()?) / POOL_PARTS;
             (bytes > NARROW_BYTES).then_some(granted + u64::from(bytes))
         });

@@ -1,7 +1,6 @@
 //! The addresses of the other members besides those in the configuration, and the members that this node fails to reach.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftlog_raft::ids::{MemberId, NodeNumber};
@@ -19,8 +18,6 @@ pub(crate) struct PeerAddressBook {
     /// The addresses in this node's flag `--peer`, which may be newer than the configuration.
     from_flags: BTreeMap<NodeNumber, String>,
     pub(crate) dialer: PeerDialer,
-    /// The latest leader that accepts the identities of clients with forwarded requests; 0 for none.
-    accepts_identities: AtomicU64,
     state: Mutex<AddressBookState>,
 }
 
@@ -49,7 +46,6 @@ impl PeerAddressBook {
         Self {
             from_flags,
             dialer,
-            accepts_identities: AtomicU64::new(0),
             state: Mutex::default(),
         }
     }
@@ -68,20 +64,6 @@ impl PeerAddressBook {
             }
         }
         candidates
-    }
-
-    /// A leader has stated whether it accepts the identities of clients with forwarded requests. The first released version does not.
-    pub(crate) fn set_accepts_identities(&self, leader: MemberId, accepts: bool) {
-        let known = self.accepts_identities(leader);
-        if accepts != known {
-            let accepting = if accepts { leader.get() } else { 0 };
-            self.accepts_identities.store(accepting, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether that leader accepts the identities of clients.
-    pub(crate) fn accepts_identities(&self, leader: MemberId) -> bool {
-        self.accepts_identities.load(Ordering::Relaxed) == leader.get()
     }
 
     /// A member has announced that address, at which it was found.

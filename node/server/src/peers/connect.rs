@@ -11,8 +11,6 @@ use raftlog_time::ExponentialBackoff;
 use raftlog_tls::{ActiveTlsSettings, TlsClient, TlsReloader};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::config::{host, is_loopback};
-
 /// Flow control window of a stream: an operation of 1 MiB fits without waiting for a window update.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Flow control window of a connection, for all its streams together.
@@ -69,7 +67,8 @@ impl PeerDialer {
     pub(crate) fn tls_address<'a>(&self, url: &'a str, requires: bool) -> Option<&'a str> {
         url.strip_prefix("https://").or_else(|| {
             let address = url.strip_prefix("http://")?;
-            let needs_tls = requires || self.uses_tls() && !is_loopback(host(address));
+            let needs_tls = requires
+                || self.uses_tls() && !raftlog_net::address::is_loopback(address.trim_end_matches('/'));
             needs_tls.then_some(address)
         })
     }
@@ -155,9 +154,17 @@ fn settings(timeout: Duration) -> impl FnOnce(Endpoint) -> Endpoint {
     }
 }
 
+const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The waits before a link connects again.
 pub(crate) const RECONNECT_BACKOFF: ExponentialBackoff =
-    ExponentialBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
+    ExponentialBackoff::new(Duration::from_millis(50), RECONNECT_WAIT_MAX);
+
+/// A cluster with these election timeouts calls a voter that has returned within this time. Followers without a leader campaign within the
+/// longest timeout. A link may first have to give up a connection attempt, which takes the shortest, and then waits.
+pub(crate) fn call_interval_max(election_timeout_min: Duration, election_timeout_max: Duration) -> Duration {
+    const FOR_THE_CALL: Duration = Duration::from_millis(500);
+    election_timeout_max.max(election_timeout_min + RECONNECT_WAIT_MAX) + FOR_THE_CALL
+}
 
 /// Why a call failed. The text of a status itself has a dump of its source.
 pub(super) fn describe(status: &tonic::Status) -> String {

@@ -43,6 +43,12 @@ pub(crate) fn inviting_cluster(header: Option<&v1::Header>, own: MemberId) -> Op
     ClusterId::new(header.cluster_id)
 }
 
+/// The cluster of a message that is for another member than `own`.
+pub(crate) fn cluster_of_another_member(header: Option<&v1::Header>, own: MemberId) -> Option<ClusterId> {
+    let header = header.filter(|header| MemberId::new(header.to_member).is_some_and(|to| to != own))?;
+    ClusterId::new(header.cluster_id)
+}
+
 impl RaftHeaderMismatch {
     /// The reason in the error, and the label of the metric.
     pub(crate) fn reason(self) -> &'static str {

@@ -185,17 +185,9 @@ impl PeerMessageSenderTask {
                         }
                         request.bootstrap = self.bootstrap();
                     }
-                    let Some(PeerAppendEntriesStream {
-                        requests,
-                        responses,
-                        accepts_packed,
-                    }) = &mut stream
-                    else {
+                    let Some(PeerAppendEntriesStream { requests, responses }) = &mut stream else {
                         continue;
                     };
-                    if !*accepts_packed {
-                        wire::unpack(&mut request);
-                    }
                     if let Err(why) = self.append(requests, responses, request, backoff).await {
                         return PeerDisconnectReason::Broken(why.to_string());
                     }
@@ -279,7 +271,6 @@ impl PeerMessageSenderTask {
         match tokio::time::timeout(self.timeout, opening).await {
             Ok(Ok(response)) => Ok(PeerAppendEntriesStream {
                 requests,
-                accepts_packed: response.metadata().contains_key(wire::ACCEPTS_PACKED),
                 responses: response.into_inner(),
             }),
             Ok(Err(status)) => Err(anyhow!(super::connect::describe(&status))),
@@ -335,8 +326,6 @@ impl PeerMessageSenderTask {
 struct PeerAppendEntriesStream {
     requests: mpsc::Sender<v1::AppendEntriesRequest>,
     responses: Streaming<v1::AppendEntriesResponse>,
-    /// The follower's version reads `packed_operations`.
-    accepts_packed: bool,
 }
 
 /// The next response; waits forever without a stream.

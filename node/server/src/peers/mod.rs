@@ -5,11 +5,10 @@
 //! serves the link to the replicator and forwarding.
 //!
 //! `reach` finds a peer that may have moved, at one of its `addresses`. `announce` tells the others where this node has moved to, and
-//! `dns_refresh` prepares for an outage of DNS. `archiver_reports` tells the leader of archivers.
+//! `dns_refresh` prepares for an outage of DNS.
 
 pub(crate) mod addresses;
 pub(crate) mod announce;
-pub(crate) mod archiver_reports;
 mod calls;
 pub(crate) mod connect;
 pub(crate) mod connections;

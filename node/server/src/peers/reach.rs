@@ -119,7 +119,7 @@ fn check_announcement(
     announced: &AnnouncedAddresses,
 ) -> anyhow::Result<()> {
     let address = &announced.peer_address;
-    // A copy that runs an earlier version does not stop by itself.
+    // A copy should have stopped by itself, but this member does not rely on that.
     let itself = own.configuration.member(own.member_id);
     if let Some(home) = itself.and_then(|itself| NamespacedRaftClusterName::of_address(&itself.peer_address))
         && let Some(other) = NamespacedRaftClusterName::of_address(address).filter(|other| *other != home)

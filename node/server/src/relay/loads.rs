@@ -17,11 +17,11 @@ use raftlog_net::streams::loads::{EncodedReadOutcome, EncodedReadOutcomes, LOADS
 use raftlog_proto::READ_MANY_REQUEST_BYTES_MAX;
 use raftlog_proto::v1::{ReadManyRequest, ReadRequest};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::HeaderMap;
-use tonic::{Code, Status};
 
-use super::upstream::{READ_MANY, ReadRelayWindowClass, no_replicator};
+use super::upstream::{ReadRelayWindowClass, no_replicator};
 use super::{LogReadRelay, stopping};
 
 /// Maximum number of calls of `ReadMany` at the replicator. Each response has about 1 MiB at most.
@@ -115,7 +115,7 @@ impl LogReadRelay {
         // A stale read must not wait for the read index of others.
         let is_combinable =
             is_load(request) && !request.allow_stale && request.encoded_len() <= COMBINED_READ_BYTES_MAX;
-        if !is_combinable || self.upstream.lacks_read_many() {
+        if !is_combinable {
             return Ok(None);
         }
         let (response, received) = oneshot::channel();
@@ -152,9 +152,6 @@ impl LogReadRelay {
             .await
         {
             Ok(outcomes) => outcomes,
-            Err(status) if status.code() == Code::Unimplemented => {
-                vec![EncodedReadOutcome::needs_stream(); queued.len()]
-            }
             Err(status) => vec![EncodedReadOutcome::failed(&status); queued.len()],
         };
         for (load, outcome) in queued.into_iter().zip(outcomes) {
@@ -183,7 +180,7 @@ impl LogReadRelay {
         let client = ClientFairnessKey::default();
         let lane = ReadRelayWindowClass::Wide;
         let response = self
-            .call(READ_MANY, visibility, client, lane, &request, metadata)
+            .call("ReadMany", visibility, client, lane, &request, metadata)
             .await?;
         let response: EncodedReadOutcomes = response.into_message(share).await?;
         if response.outcomes.len() != request.reads.len() {

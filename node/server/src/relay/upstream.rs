@@ -3,7 +3,6 @@
 //! This uses `h2` directly, because only it lets the receiver of a stream decide when flow control allows more: see [`super::pump`].
 
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,7 +26,6 @@ use tonic::{Code, Status};
 
 use crate::peers::connect::PeerDialer;
 
-pub(super) const READ_MANY: &str = "ReadMany";
 /// Timeout of connection attempts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest window that HTTP/2 allows. It is above the windows of all calls together, so stalled calls never block others.
@@ -67,8 +65,6 @@ struct ReplicatorHttp2ConnectionSet {
     narrow: tokio::sync::Mutex<Option<ReplicatorHttp2Connection>>,
     /// For `CallConsumers`. It connects again by itself.
     consumers: OnceCell<Channel>,
-    /// The replicator is too old for `ReadMany`. Its upgrade replaces these connections.
-    lacks_read_many: AtomicBool,
     /// Closes the connections.
     closed: CancellationToken,
 }
@@ -98,7 +94,6 @@ impl ReplicatorHttp2Client {
             wide: None.into(),
             narrow: None.into(),
             consumers: OnceCell::new(),
-            lacks_read_many: AtomicBool::new(false),
             closed: CancellationToken::new(),
         }));
     }
@@ -112,13 +107,6 @@ impl ReplicatorHttp2Client {
 
     fn connections(&self) -> MutexGuard<'_, Option<Arc<ReplicatorHttp2ConnectionSet>>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn lacks_read_many(&self) -> bool {
-        let route = self.connections();
-        route
-            .as_ref()
-            .is_some_and(|route| route.lacks_read_many.load(Ordering::Relaxed))
     }
 
     /// The connection for calls about consumers, which opens on first use.
@@ -178,15 +166,6 @@ impl ReplicatorHttp2Client {
                 "it answers with HTTP status {}",
                 head.status
             ))),
-            Some(status) if status.code() == Code::Unimplemented && method.ends_with(READ_MANY) => {
-                route.lacks_read_many.store(true, Ordering::Relaxed);
-                Err(Status::unimplemented(
-                    "this node's replicator is too old for ReadMany: upgrade it, or use Read",
-                ))
-            }
-            Some(status) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
-                "this node's replicator is too old to be read through the node: upgrade it, or read at its own port",
-            )),
             // This is about the node's certificate, and not the client's.
             Some(status) if status.code() == Code::Unauthenticated => Err(no_replicator(status.message())),
             Some(status) => Err(status),

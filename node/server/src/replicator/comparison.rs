@@ -16,8 +16,8 @@ use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::relayed::UNCHECKED;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
+use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Code, Request};
 
 use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
@@ -164,13 +164,6 @@ impl DivergenceCheckTask {
         };
         match timeout(RESPONSE_TIMEOUT, RaftClient::new(channel).read_results(request)).await {
             Ok(Ok(response)) => return Some(response.into_inner()),
-            // A member of version 0.3.0 reports no results, so nothing shows an inconsistency in its state machine.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                return Some(v1::ReadResultsResponse {
-                    state: None,
-                    flawless: true,
-                });
-            }
             // Another node may listen at the member's old address, and only a new connection resolves the name again.
             _ => self.connections.forget(member.id),
         }

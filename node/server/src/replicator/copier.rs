@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use raftlog_core::{HistoryCopyRequest, NodeInput};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_replicate_log::history_requests::{CopyOperationsRequest, HistoryRpc as _};
 use tokio::time::timeout;
@@ -49,7 +49,11 @@ impl HistoryCopyClient {
         tokio::spawn(async move {
             let operations = copier.fetch(&request).await.unwrap_or_else(|error| {
                 copier.failed(&request, &error);
-                CopiedOperations::default()
+                let status = error.downcast_ref::<Status>();
+                match status.and_then(raftlog_proto::error::first_index_of) {
+                    Some(_) => CopiedOperations::refused(None),
+                    None => CopiedOperations::default(),
+                }
             });
             copier
                 .core
@@ -94,6 +98,12 @@ impl HistoryCopyClient {
             question: Some(copy.encode()),
         });
         let response = timeout(COPY_RESPONSE_TIMEOUT, asking).await??.into_inner();
-        response_to(&copy, response.outcome).context("its answer has no operations")
+        let copied = response_to(&copy, response.outcome).context("its answer has no operations")?;
+        let ends_earlier = copied.first == OperationIndex(0) && copied.refusal.is_none();
+        Ok(if ends_earlier {
+            CopiedOperations::refused(None)
+        } else {
+            copied
+        })
     }
 }

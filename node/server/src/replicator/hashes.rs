@@ -9,7 +9,6 @@ use raftlog_proto::HASHED_OPERATIONS_MAX;
 use raftlog_proto::v1::HashOperationsRequest;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::ACCEPTS_UNTRACED_HASHES;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 
@@ -73,17 +72,16 @@ async fn serve_requests(
     }
 }
 
-/// The hashes by index. `None` if the replicator does not respond, or is of a version without the method.
+/// The hashes by index. `None` if the replicator does not respond.
 async fn hashes(
     client: OptionalReplicatorClient,
     core: &NodeCoreHandle,
     requests: &[OperationHashRequest],
 ) -> Option<HashMap<u64, u64>> {
-    let mut request = tonic::Request::new(HashOperationsRequest {
+    let request = HashOperationsRequest {
         cluster_id: core.published().cluster_id?.get(),
         indexes: requests.iter().map(|(_, index)| index.0).collect(),
-    });
-    request.metadata_mut().insert(ACCEPTS_UNTRACED_HASHES, 1.into());
+    };
     let mut client = client?;
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.hash_operations(request)).await;
     Some(response.ok()?.ok()?.into_inner().hashes)

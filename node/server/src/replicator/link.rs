@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_access::AccessGuard;
 use raftlog_net::dns::DialedChannel;
 use raftlog_process::clock;
 use raftlog_proto::MESSAGE_BYTES_MAX;
@@ -12,14 +13,15 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
-use raftlog_replicate_log::relayed::{AFFORDABLE_POOL_SIZE, GATED_FLAG, REJECTS_ERASURE};
-use raftlog_replicate_log::{
-    ACCEPTS_PACKED_FEED, FromReplicator, NodeHandshake, OperationResult, PROTOCOL_VERSION, unpack_feed,
-};
+use raftlog_replicate_log::archivers;
+use raftlog_replicate_log::relayed::{AFFORDABLE_POOL_SIZE, REJECTS_ERASURE, STAYS_OPEN};
+use raftlog_replicate_log::version::{VERSION_KEY, VersionMismatch};
+use raftlog_replicate_log::{FromReplicator, NodeHandshake, OperationResult};
 use raftlog_time::{ExponentialBackoff, jitter};
+use raftlog_version::VERSION;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Streaming};
 
@@ -47,6 +49,7 @@ pub(crate) struct ReplicatorConnectionTask {
     pub(crate) config: Arc<NodeServerConfig>,
     pub(crate) core: NodeCoreHandle,
     pub(crate) dialer: PeerDialer,
+    pub(crate) guard: AccessGuard,
     pub(crate) metrics: NodeMetrics,
     pub(crate) request_logs: RateLimitedRequestLogs,
     /// The last operation that the replicator has executed, for calls that wait for it.
@@ -68,6 +71,8 @@ enum ReplicatorDisconnectReason {
     Rejected(String),
     /// The replicator does not serve its node without TLS.
     NeedsTls,
+    /// No stream has opened, because the replicator has another version.
+    OtherVersion(VersionMismatch),
 }
 
 impl ReplicatorConnectionTask {
@@ -90,15 +95,23 @@ impl ReplicatorConnectionTask {
                 () = self.dialer.wait_for_ca_removal(settings), if uses_tls => ReplicatorDisconnectReason::Broken("its authority may not be trusted any more".to_owned()),
             };
             self.connected.send_replace(None);
+            self.core.forecaster().replicator_reported(None);
             self.upstream.close();
-            self.core
-                .input(NodeInput::Replicator(ReplicatorStreamEvent::Closed))
-                .await;
+            let event = match &end {
+                ReplicatorDisconnectReason::OtherVersion(mismatch) => {
+                    ReplicatorStreamEvent::OtherVersion(mismatch.clone())
+                }
+                _ => ReplicatorStreamEvent::Closed,
+            };
+            self.core.input(NodeInput::Replicator(event)).await;
             let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
                 ReplicatorDisconnectReason::Broken(why) => {
                     requires_tls = false;
                     (why, jitter(backoff.fail(), rand::random()))
+                }
+                ReplicatorDisconnectReason::OtherVersion(mismatch) => {
+                    (mismatch.to_string(), jitter(backoff.fail(), rand::random()))
                 }
                 ReplicatorDisconnectReason::Rejected(why) => (format!("refused: {why}"), REJECTED_WAIT),
                 ReplicatorDisconnectReason::NeedsTls => {
@@ -149,6 +162,10 @@ impl ReplicatorConnectionTask {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let (requests, outgoing) = mpsc::channel(1);
+        let responses = match self.open(&mut client, outgoing, requires_tls).await {
+            Ok(responses) => responses,
+            Err(end) => return end,
+        };
         let status = self.core.published();
         let hello = NodeHandshake {
             cluster_id: cluster,
@@ -156,40 +173,58 @@ impl ReplicatorConnectionTask {
             node: self.config.node,
             parent: status.parent,
             log_start: status.log_start,
-            protocol_version: PROTOCOL_VERSION,
         };
         if requests.send(hello.encode()).await.is_err() {
             return ReplicatorDisconnectReason::Broken("the stream ended".into());
         }
-        let mut request = Request::new(ReceiverStream::new(outgoing));
-        request.metadata_mut().insert(ACCEPTS_ARCHIVER_CALLS, 1.into());
-        if !self.config.allow_erasure {
-            request.metadata_mut().insert(REJECTS_ERASURE, 1.into());
-        }
-        let opening = client.replicate_log(request);
-        let responses = match tokio::time::timeout(TIMEOUT, opening).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(status)) if status.code() == Code::Unauthenticated && !requires_tls => {
-                return ReplicatorDisconnectReason::NeedsTls;
-            }
-            Ok(Err(status)) => return ReplicatorDisconnectReason::Broken(status.message().to_owned()),
-            Err(_) => return ReplicatorDisconnectReason::Broken(format!("no stream within {TIMEOUT:?}")),
-        };
-        let flags = responses.metadata().get_all(GATED_FLAG).into_iter();
-        let flags = flags
-            .filter_map(|flag| Some(flag.to_str().ok()?.to_owned()))
-            .collect();
-        self.core.gated_replicator_flags().send_replace(flags);
         let pool_size = responses.metadata().get(AFFORDABLE_POOL_SIZE);
         let pool_size = pool_size.and_then(|size| size.to_str().ok()?.parse().ok());
         self.core.pool_capacity().replicator_reported(pool_size);
+        self.guard
+            .report_replicator(responses.metadata().contains_key(STAYS_OPEN));
         self.metrics.replicator_connects.inc();
         self.connected.send_replace(Some(client));
         self.upstream.open(requires_tls);
         self.results.stream_opened();
         let (sender, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
         self.core.command(NodeCoreCommand::ReplicatorOpened(sender)).await;
-        self.pump(messages, requests, responses, backoff).await
+        self.pump(messages, requests, responses.into_inner(), backoff)
+            .await
+    }
+
+    /// Calls `ReplicateLog`, and checks the version in the headers of the response. No message is sent before that.
+    async fn open(
+        &self,
+        client: &mut ReplicatorClient<Channel>,
+        outgoing: mpsc::Receiver<v1::ReplicateLogRequest>,
+        requires_tls: bool,
+    ) -> Result<Response<Streaming<v1::ReplicateLogResponse>>, ReplicatorDisconnectReason> {
+        let mut request = Request::new(ReceiverStream::new(outgoing));
+        request
+            .metadata_mut()
+            .insert(VERSION_KEY, AsciiMetadataValue::from_static(VERSION));
+        if !self.config.allow_erasure {
+            request.metadata_mut().insert(REJECTS_ERASURE, 1.into());
+        }
+        match tokio::time::timeout(TIMEOUT, client.replicate_log(request)).await {
+            Ok(Ok(responses)) => {
+                check_version(responses.metadata())?;
+                Ok(responses)
+            }
+            Ok(Err(status)) if status.code() == Code::Unauthenticated && !requires_tls => {
+                Err(ReplicatorDisconnectReason::NeedsTls)
+            }
+            Ok(Err(status)) => {
+                // An error without a version may come from a proxy, or from the connection.
+                if status.metadata().contains_key(VERSION_KEY) {
+                    check_version(status.metadata())?;
+                }
+                Err(ReplicatorDisconnectReason::Broken(status.message().to_owned()))
+            }
+            Err(_) => Err(ReplicatorDisconnectReason::Broken(format!(
+                "no stream within {TIMEOUT:?}"
+            ))),
+        }
     }
 
     /// Whether the server at `channel` may be this node's replicator.
@@ -208,11 +243,9 @@ impl ReplicatorConnectionTask {
         &self,
         mut messages: mpsc::Receiver<Result<ToReplicator, ReplicatorStreamCloseReason>>,
         requests: mpsc::Sender<v1::ReplicateLogRequest>,
-        responses: Response<Streaming<v1::ReplicateLogResponse>>,
+        mut responses: Streaming<v1::ReplicateLogResponse>,
         backoff: &mut ExponentialBackoff,
     ) -> ReplicatorDisconnectReason {
-        let accepts_packed = responses.metadata().contains_key(ACCEPTS_PACKED_FEED);
-        let mut responses = responses.into_inner();
         let mut waiting: Option<v1::ReplicateLogRequest> = None;
         // Responses are not read until the node has taken a chunk of a snapshot, so that flow control slows the replicator down.
         let mut chunk: Option<oneshot::Receiver<()>> = None;
@@ -235,7 +268,7 @@ impl ReplicatorConnectionTask {
                     waiting = (!indexes.is_empty()).then(|| ToReplicator::ResultsWanted { indexes }.encode());
                 }
                 message = messages.recv(), if waiting.is_none() => match message {
-                    Some(Ok(message)) => waiting = Some(self.request(message, accepts_packed)),
+                    Some(Ok(message)) => waiting = Some(self.request(message)),
                     Some(Err(ReplicatorStreamCloseReason::Restart { why })) => return ReplicatorDisconnectReason::Broken(why),
                     Some(Err(ReplicatorStreamCloseReason::Close { why })) => return ReplicatorDisconnectReason::Rejected(why),
                     // The core drops its end if the queue is full.
@@ -264,7 +297,7 @@ impl ReplicatorConnectionTask {
         }
     }
 
-    fn request(&self, message: ToReplicator, accepts_packed: bool) -> v1::ReplicateLogRequest {
+    fn request(&self, message: ToReplicator) -> v1::ReplicateLogRequest {
         let mut ends = None;
         if let ToReplicator::Feed { operations, .. } = &message {
             ends = operations.ends();
@@ -277,9 +310,6 @@ impl ReplicatorConnectionTask {
         let mut request = message.encode();
         if let (Some(Message::PackedFeed(feed)), Some(ends)) = (&mut request.message, ends) {
             feed.traces = raftlog_trace::operations::to_send(&ends, |(term, index)| (term.0, index.0));
-        }
-        if !accepts_packed {
-            unpack_feed(&mut request);
         }
         request
     }
@@ -297,6 +327,10 @@ impl ReplicatorConnectionTask {
         if let Some(ReplicatorMessage::ArchiverCall(call)) = &response.message {
             let call = archivers::decode(clock::now(), call);
             self.core.input(NodeInput::ArchiverCalled(call)).await;
+            return Ok(None);
+        }
+        if let Some(ReplicatorMessage::Volume(usage)) = response.message {
+            self.core.forecaster().replicator_reported(Some(usage));
             return Ok(None);
         }
         let message = FromReplicator::decode(response)?;
@@ -324,12 +358,8 @@ impl ReplicatorConnectionTask {
                 self.executed.send_if_modified(|executed| {
                     std::mem::replace(executed, progress.executed_index) != progress.executed_index
                 });
-                self.results.executed(progress.executed_index);
             }
-            FromReplicator::Executor(ref status) => {
-                self.results.set_outcomes(status.outcomes.clone());
-                self.results.set_has_results();
-            }
+            FromReplicator::Executor(ref status) => self.results.executor_reported(status.outcomes.clone()),
             FromReplicator::Position(position) => {
                 self.executed.send_replace(position.executed.index);
             }
@@ -347,6 +377,13 @@ impl ReplicatorConnectionTask {
             .await;
         Ok(None)
     }
+}
+
+fn check_version(metadata: &MetadataMap) -> Result<(), ReplicatorDisconnectReason> {
+    let stated = metadata
+        .get(VERSION_KEY)
+        .map(AsciiMetadataValue::as_encoded_bytes);
+    VersionMismatch::check_replicator(VERSION, stated).map_err(ReplicatorDisconnectReason::OtherVersion)
 }
 
 /// The node queues the next part of a snapshot or of the table only after this event.

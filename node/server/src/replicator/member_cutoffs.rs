@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftlog_core::{NodeCoreStatus, NodeInput, NodeRole, ReplicatorStreamEvent};
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{HistoryRpc as _, MemberCutoffsRequest};
@@ -54,7 +53,7 @@ fn may_lack_cutoffs(own: &NodeCoreStatus) -> bool {
     } else {
         own.disks.full || own.replicator.progress.disk_full
     };
-    is_concerned && own.replicator.retain_all && own.feature_level >= Some(FeatureLevel::EXPIRY)
+    is_concerned && own.replicator.retain_all
 }
 
 async fn fetch(

@@ -17,7 +17,7 @@ use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::history_requests::{AnyHistoryRequest, ErasureProgressRequest, HistoryRpc};
 use raftlog_replicate_log::relayed::UNCHECKED;
-use raftlog_storage::quarantine;
+use raftlog_storage::{archived, quarantine};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
@@ -140,6 +140,7 @@ impl HistoryRequestRouter {
             Some(
                 AnyHistoryRequest::CopyOperations(_)
                 | AnyHistoryRequest::ErasureRange(_)
+                | AnyHistoryRequest::AgedOperations(_)
                 | AnyHistoryRequest::LateFirings(_),
             ) => COPY_RESPONSE_TIMEOUT,
             _ => RESPONSE_TIMEOUT,
@@ -167,8 +168,14 @@ impl HistoryRequestRouter {
         let status = self.core.status().await;
         erasure.erased_through = erasure.erased_through.min(status.retention.erased_through.0);
         let directory = self.data_dir.clone();
-        let left_over = tokio::task::spawn_blocking(move || quarantine::check_none(&directory)).await;
-        if let Err(why) = left_over.map_err(|_| unavailable())? {
+        let examine = move || (quarantine::check_none(&directory), archived::read(&directory));
+        let (left_over, archives) = tokio::task::spawn_blocking(examine)
+            .await
+            .map_err(|_| unavailable())?;
+        let archives = archives.unwrap_or_else(|_| Some([archived::UNNAMED.to_owned()].into()));
+        erasure.knows_archive = archives.is_some() || status.archiver_calls.iter().next().is_some();
+        erasure.archives = archives.into_iter().flatten().collect();
+        if let Err(why) = left_over {
             erasure.set_state(ErasureState::Blocked);
             erasure.message = why.to_string();
         } else if status

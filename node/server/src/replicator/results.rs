@@ -32,7 +32,7 @@ pub(crate) struct OperationExecutionOutcome {
     pub(crate) result: Option<Bytes>,
     /// Whether the operation was skipped instead of executed; `None` if that is unknown.
     pub(crate) skipped: Option<bool>,
-    /// Why the operation was not executed. It is `None` if it was, and also if the replicator is of an old version.
+    /// Why the operation was not executed; `None` if it was.
     pub(crate) not_executed: Option<NotExecutedReason>,
 }
 
@@ -53,10 +53,8 @@ struct ResultWaitersState {
     count: usize,
     /// Results that are not requested yet on the current stream.
     unrequested: BTreeSet<OperationIndex>,
-    /// Whether the replicator on the current stream supports results.
-    has_results: bool,
-    /// The last operation that the replicator has reported as executed on the current stream.
-    executed: OperationIndex,
+    /// The replicator has reported its executor on the current stream. That shows that it has accepted the stream, and takes requests.
+    takes_requests: bool,
     /// The outcomes that the replicator has reported last on the current stream, which it does before it reports their operations as executed.
     outcomes: Option<Arc<ExecutionOutcomes>>,
 }
@@ -127,38 +125,28 @@ impl ExecutionResultWaiters {
         let mut waiting = self.waiting();
         let accepted = waiting.add(index, response);
         self.publish(&waiting);
-        let has_results = waiting.has_results;
-        let executed = waiting.executed;
-        drop(waiting);
-        if has_results {
+        if waiting.takes_requests {
             self.wanted.notify_one();
-        } else if index <= executed {
-            // The replicator has already reported this operation as executed, and will not report it again.
-            self.complete(index, &OperationExecutionOutcome::default());
         }
         accepted.then_some(result)
     }
 
-    /// A new stream to the replicator is open. It is not known yet whether the replicator supports results.
+    /// A new stream to the replicator is open.
     pub(crate) fn stream_opened(&self) {
         let mut waiting = self.waiting();
-        waiting.has_results = false;
-        waiting.executed = OperationIndex(0);
+        waiting.takes_requests = false;
         waiting.outcomes = None;
         waiting.unrequested = waiting.senders.keys().copied().collect();
         waiting.remove_disconnected_clients();
         self.publish(&waiting);
     }
 
-    /// Records that the replicator on the current stream supports results.
-    pub(crate) fn set_has_results(&self) {
-        self.waiting().has_results = true;
+    /// The replicator has reported the status of its executor, with these outcomes.
+    pub(crate) fn executor_reported(&self, outcomes: Option<ExecutionOutcomes>) {
+        let mut waiting = self.waiting();
+        waiting.outcomes = outcomes.map(Arc::new);
+        waiting.takes_requests = true;
         self.wanted.notify_one();
-    }
-
-    /// The replicator has reported its outcomes; `None` if it is of an old version.
-    pub(crate) fn set_outcomes(&self, outcomes: Option<ExecutionOutcomes>) {
-        self.waiting().outcomes = outcomes.map(Arc::new);
     }
 
     /// The outcomes of the operations that the replicator has reported as executed.
@@ -182,7 +170,7 @@ impl ExecutionResultWaiters {
     /// The operations whose results the next message requests; the rest follows in later messages.
     pub(crate) fn take_unrequested(&self) -> Vec<OperationIndex> {
         let mut waiting = self.waiting();
-        if !waiting.has_results {
+        if !waiting.takes_requests {
             return Vec::new();
         }
         let mut requested = std::mem::take(&mut waiting.unrequested);
@@ -204,24 +192,6 @@ impl ExecutionResultWaiters {
             let _ = response.send(outcome.clone());
         }
     }
-
-    /// The replicator has executed all operations through this index. Without support for results, this responds to the waiting clients.
-    pub(crate) fn executed(&self, through: OperationIndex) {
-        let mut waiting = self.waiting();
-        waiting.executed = through;
-        if waiting.has_results {
-            return;
-        }
-        let executed: Vec<_> = waiting
-            .senders
-            .range(..=through)
-            .map(|(index, _)| *index)
-            .collect();
-        drop(waiting);
-        for index in executed {
-            self.complete(index, &OperationExecutionOutcome::default());
-        }
-    }
 }
 
 #[cfg(test)]
@@ -241,14 +211,13 @@ mod tests {
         results.stream_opened();
         assert!(
             results.take_unrequested().is_empty(),
-            "it is not known yet whether the replicator supports results"
+            "the replicator has not accepted the stream yet"
         );
-        results.set_has_results();
+        results.executor_reported(None);
         let mut second = results.wait_for(OperationIndex(5)).unwrap();
         let mut third = results.wait_for(OperationIndex(3)).unwrap();
         assert_eq!(results.take_unrequested(), [OperationIndex(3), OperationIndex(5)]);
         assert!(results.take_unrequested().is_empty());
-        results.executed(OperationIndex(9));
         assert_eq!(
             first.try_recv(),
             Err(TryRecvError::Empty),
@@ -266,7 +235,7 @@ mod tests {
         }
         // Outstanding results are requested again on the next stream.
         results.stream_opened();
-        results.set_has_results();
+        results.executor_reported(None);
         assert_eq!(results.take_unrequested(), [OperationIndex(3)]);
         results.complete(OperationIndex(3), &OperationExecutionOutcome::default());
         assert_eq!(third.try_recv(), Ok(OperationExecutionOutcome::default()));
@@ -274,31 +243,10 @@ mod tests {
     }
 
     #[test]
-    fn clients_get_no_result_from_a_replicator_without_results() {
-        let results = results();
-        results.stream_opened();
-        let mut first = results.wait_for(OperationIndex(5)).unwrap();
-        let mut second = results.wait_for(OperationIndex(6)).unwrap();
-        results.executed(OperationIndex(5));
-        assert_eq!(first.try_recv(), Ok(OperationExecutionOutcome::default()));
-        assert_eq!(second.try_recv(), Err(TryRecvError::Empty));
-        // A later client gets its response at once, until a new stream opens and nothing is known to be executed.
-        assert_eq!(
-            results.wait_for(OperationIndex(4)).unwrap().try_recv(),
-            Ok(OperationExecutionOutcome::default())
-        );
-        results.stream_opened();
-        assert_eq!(
-            results.wait_for(OperationIndex(4)).unwrap().try_recv(),
-            Err(TryRecvError::Empty)
-        );
-    }
-
-    #[test]
     fn number_of_waiting_clients_is_limited_and_disconnected_clients_free_space() {
         let results = results();
         results.stream_opened();
-        results.set_has_results();
+        results.executor_reported(None);
         let last = OperationIndex(u64::try_from(WAITING_MAX).unwrap());
         let mut waiting: Vec<_> = (1..=last.0)
             .map(|index| results.wait_for(OperationIndex(index)).unwrap())
@@ -319,7 +267,7 @@ mod tests {
     fn requested_results_count_towards_the_limit_after_their_clients_disconnect() {
         let results = results();
         results.stream_opened();
-        results.set_has_results();
+        results.executor_reported(None);
         let most = OperationIndex(u64::try_from(OUTSTANDING_MAX).unwrap());
         let mut requested = 0;
         for index in 1..=most.0 {
@@ -339,7 +287,7 @@ mod tests {
         assert_eq!(results.take_unrequested(), [most + 1]);
         // A new stream requests only the results for which clients still wait.
         results.stream_opened();
-        results.set_has_results();
+        results.executor_reported(None);
         assert_eq!(results.take_unrequested(), [most + 1]);
         results.complete(most + 1, &OperationExecutionOutcome::default());
         assert_eq!(waiting.try_recv(), Ok(OperationExecutionOutcome::default()));

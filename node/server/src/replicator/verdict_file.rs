@@ -1,5 +1,5 @@
 //! Remembers that this member's state machine is in the minority. A state machine may outlive node and replicator, whose hashes of
-//! results are only in memory. Version 0.3.0 ignores the file.
+//! results are only in memory.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -17,6 +17,7 @@ use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::DiskIoOp;
 use raftlog_time::UnixMicros;
 
+use crate::forecast::MemberVolumeForecasts;
 use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole};
 
 /// An unsigned gauge.
@@ -76,7 +77,7 @@ raftlog_metrics::declare! {
         feature_level: UnsignedGauge = "raftlog_node_feature_level",
         /// Highest feature level that this node supports
         feature_level_supported: UnsignedGauge = "raftlog_node_feature_level_supported",
-        /// 1 while this node leads and cannot raise the feature level, because a member or its replicator is older or does not answer
+        /// 1 while this node leads and cannot raise the feature level, because a member is older, does not answer, or lacks its replicator
         feature_level_held_back: UnsignedGauge = "raftlog_node_feature_level_held_back",
         /// On the leader: how far the wall clock of a member is ahead of the leader's; negative if it is behind
         clock_offset_seconds: Family<PeerLabel, SecondsGauge> = "raftlog_node_clock_offset_seconds",
@@ -114,17 +115,21 @@ raftlog_metrics::declare! {
         volume_bytes: UnsignedGauge = "raftlog_node_disk_bytes",
         /// Bytes on the volume with the data directory that processes can still use
         volume_free_bytes: UnsignedGauge = "raftlog_node_disk_free_bytes",
+        /// Time until the volume of the node or of its replicator is full at the present rate; infinite unless their data grow steadily
+        volume_seconds_left: SecondsGauge = "raftlog_node_disk_time_left_seconds",
+        /// 1 while the volume of the node or of its replicator is full within four days, or has little space left
+        volume_filling: UnsignedGauge = "raftlog_node_disk_filling",
         /// Approximate bytes of the log on disk, which decide when snapshots are taken and when the log is full
         log_bytes: UnsignedGauge = "raftlog_node_log_bytes",
         /// 1 while submissions are refused because the log cannot be compacted until the replicator has executed more
         log_full: UnsignedGauge = "raftlog_node_log_full",
         /// First operation index in the log; earlier operations are in a snapshot
         log_first_index: UnsignedGauge = "raftlog_node_log_first_index",
-        /// 1 with `--retain-all`
+        /// 1 while this member keeps its history, and 0 if it has a cap
         retain_all: UnsignedGauge = "raftlog_node_retain_all",
         /// First operation index of the member's history, whose older part may be only in the replicator
         history_first_index: UnsignedGauge = "raftlog_node_history_first_index",
-        /// With `--retain-all`: 1 while this member is known to have every operation from the beginning of its history to its commit index
+        /// Without a cap: 1 while this member is known to have every operation from the beginning of its history to its commit index
         history_intact: UnsignedGauge = "raftlog_node_history_intact",
         /// 1 while this member lacks history that it cannot copy, or a chunk of its replicator is damaged
         history_incomplete: UnsignedGauge = "raftlog_node_history_incomplete",
@@ -154,7 +159,7 @@ raftlog_metrics::declare! {
         schedules_failed: Counter = "raftlog_node_schedules_failed",
         /// Batches of due schedules that had to be read again, as after an erasure or on a full disk
         schedule_batches_retried: Counter = "raftlog_node_schedule_batches_retried",
-        /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
+        /// Without a cap: bytes of the log that the start has skipped, and that are not checked yet
         unverified_bytes: UnsignedGauge = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
         snapshot_index: UnsignedGauge = "raftlog_node_snapshot_index",
@@ -298,6 +303,18 @@ impl NodeMetrics {
     pub(crate) fn observe_space(&self, space: VolumeSpace) {
         self.volume_bytes.set(space.bytes);
         self.volume_free_bytes.set(space.free_bytes);
+    }
+
+    /// Sets the gauges that say how long the member's volumes last.
+    pub(crate) fn observe_forecasts(&self, forecasts: MemberVolumeForecasts) {
+        let volumes = || forecasts.node.iter().chain(&forecasts.replicator);
+        let left = volumes().filter_map(|volume| volume.seconds_left).min();
+        self.volume_seconds_left
+            .set(left.map_or(f64::INFINITY, |seconds| {
+                Duration::from_secs(seconds).as_secs_f64()
+            }));
+        self.volume_filling
+            .set(volumes().any(|volume| volume.filling).into());
     }
 
     /// Sets the gauges that only a scrape needs, so that they cost nothing per batch, and ages advance on an idle cluster.
@@ -609,7 +626,7 @@ mod tests {
             assert!(text.contains(&format!("\nraftlog_node_{line}\n")), "{text}");
         }
         let mut waits = follower();
-        waits.feature_level_blocker = Some(FeatureLevelBlocker::Delay(Duration::from_secs(1)));
+        waits.feature_level_blocker = Some(FeatureLevelBlocker::Command);
         let text = scrape(&waits);
         assert!(
             text.contains("held_back 0\n") && !text.contains("clock_offset_seconds{"),

@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn separators_at_the_end_and_wildcards_resemble_a_prefix() {
         for subject in [
-            "courses/7/",
+            "courses.7.",
             "courses/7/*",
             "courses/7*",
             "a.*.b",
@@ -59,7 +59,7 @@ mod tests {
         ] {
             assert!(resembles_prefix(subject), "{subject}");
         }
-        for subject in ["courses/7", "a->b", "2*3", "languages/c#", "$erase"] {
+        for subject in ["courses/7", "courses/7/", "a->b", "2*3", "languages/c#", "$erase"] {
             assert!(!resembles_prefix(subject), "{subject}");
         }
     }

@@ -8,7 +8,8 @@
 //! `{node, member_id, match_log_index, last_contact_milliseconds, in_flight_bytes, caught_up, feature_level_min, feature_level_max, execution_fails, log_kept_entries, retain_all, replicator_feature_level, clock_offset_micros}`,
 //! of which the levels and the offset are `null` until the member has reported them), `unreachable` (members that this node fails to reach,
 //! a list of `{node, member_id, peer_address, message}`), `replicator`
-//! (`{name, connected, last_index, commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (of the log,
+//! (`{name, connected, last_index, commit_index, executed_index, first_index, retain_all, cap, feature_level_max}`, where `cap` is
+//! `{operations, age_milliseconds, bytes}` or `null`), `first_index` (of the log,
 //! or with `retain_all` of the member's history), `snapshot_index`, `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null`
 //! while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,
 //! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level` (of
@@ -17,14 +18,16 @@
 //! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`, `retain_all`, `unverified_bytes` (of the log),
 //! `log_time_offset_micros` (on a leader, how far the log time is ahead of the members' clocks; else `null`), `history` (a
 //! [`HistoryStatusJson`], or `null` if the member drops old operations), `security`
-//! (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
+//! (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`), `volume` and
+//! `replicator_volume` (each a [`VolumeForecastJson`], or `null` while it is unknown).
 
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
-use raftlog_access::status::{HIDDEN, hide_hashes};
+use raftlog_access::status::StatusRedaction;
 use raftlog_access::{AccessGuard, CallerIdentity};
 use raftlog_health::history::HistoryStatusJson;
+use raftlog_health::volume::VolumeForecastJson;
 use raftlog_http_api::{KnownLeaderJson, NodeStatusJson};
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
@@ -53,23 +56,27 @@ pub(crate) struct NodeMonitoringEndpoints {
 impl NodeMonitoringEndpoints {
     /// The status for this client, or else for an anonymous one.
     pub(crate) fn status_for(&self, client: Option<&CallerIdentity>) -> Value {
-        let is_hidden = self.guard.hides_operations_from(client);
-        let published = self.published(is_hidden);
+        self.redacted_status(self.guard.redaction_for(client))
+    }
+
+    fn redacted_status(&self, redaction: StatusRedaction) -> Value {
+        let published = self.published(redaction);
         let name = &self.config.replicator_name;
         let ready = readiness(&published, name, self.lifecycle.is_stopping());
         let mut status = to_json(&published, self.core.space(), name, &ready);
-        if is_hidden {
-            hide_hashes(&mut status);
-        }
+        redaction.apply_to_hashes(&mut status);
+        let forecasts = self.core.forecaster().latest();
+        status["volume"] = json!(forecasts.node.map(VolumeForecastJson::from));
+        status["replicator_volume"] = json!(forecasts.replicator.map(VolumeForecastJson::from));
         status["security"] = self.guard.to_json();
         status
     }
 
-    /// The published status. With `is_hidden`, it lacks the message of a failed snapshot, which may quote operations.
-    fn published(&self, is_hidden: bool) -> NodeCoreStatus {
+    /// The published status. The message of a failed snapshot may come from the executor, and is the only one that these endpoints show.
+    fn published(&self, redaction: StatusRedaction) -> NodeCoreStatus {
         let mut status = NodeCoreStatus::clone(&self.core.published());
-        if let Some(failure) = status.snapshot_failure.as_mut().filter(|_| is_hidden) {
-            HIDDEN.clone_into(&mut failure.message);
+        if let Some(failure) = &mut status.snapshot_failure {
+            failure.message = redaction.message(&failure.message).to_owned();
         }
         status
     }
@@ -78,14 +85,14 @@ impl NodeMonitoringEndpoints {
 impl HealthProbe for NodeMonitoringEndpoints {
     fn ready(&self) -> ProbeResult {
         readiness(
-            &self.published(self.guard.hides_operations_from(None)),
+            &self.published(self.guard.redaction_for_status_port()),
             &self.config.replicator_name,
             self.lifecycle.is_stopping(),
         )
     }
 
     fn status(&self) -> Value {
-        self.status_for(None)
+        self.redacted_status(self.guard.redaction_for_status_port())
     }
 
     fn registry(&self) -> &Registry {
@@ -94,6 +101,7 @@ impl HealthProbe for NodeMonitoringEndpoints {
 
     fn refresh_metrics(&self) {
         self.metrics.observe_space(self.core.space());
+        self.metrics.observe_forecasts(self.core.forecaster().latest());
         self.metrics
             .observe_for_scrape(&self.core.published(), clock::wall());
     }
@@ -173,6 +181,7 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
             "executed_index": status.replicator.progress.executed_index,
             "first_index": status.replicator.progress.first_index,
             "retain_all": status.replicator.retain_all,
+            "cap": status.replicator.cap.map(|cap| cap_json(cap.into())),
             "feature_level_max": status.replicator.feature_level.map(FeatureLevel::get),
         },
         "first_index": status.retention.first_index,
@@ -228,6 +237,10 @@ fn wait_to_json(blocker: FeatureLevelBlocker) -> Value {
         "remaining_milliseconds": wait.remaining_milliseconds,
         "message": wait.message,
     })
+}
+
+fn cap_json(cap: raftlog_proto::v1::RetentionCap) -> Value {
+    json!({"operations": cap.operations, "age_milliseconds": cap.age_milliseconds, "bytes": cap.bytes})
 }
 
 #[cfg(test)]

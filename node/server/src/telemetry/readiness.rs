@@ -1,9 +1,12 @@
-//! Decides whether a node is ready: it hears from an elected leader or leads itself, is in the applied configuration, and is connected to
-//! its replicator. A member that copies or lacks history is not ready. The progress of execution does not count.
+//! Decides whether a node is ready: it hears from an elected leader or leads itself, is in the applied configuration, is connected to its
+//! replicator, and has a feature level at which a cluster serves.
+//! A member that copies or lacks history is not ready. The progress of execution does not count.
 
 use std::fmt::Write as _;
 
 use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_telemetry::http::ProbeResult;
 
 use raftlog_core::{
@@ -163,11 +166,10 @@ pub(crate) fn not_ready_reasons(
         Some(waiting) => add(NotReadyKind::Recovering, waiting),
         None => {}
     }
-    if status.is_bootstrapping {
-        add(
-            NotReadyKind::Unformed,
-            "the new cluster waits a moment for all members and their replicators, to start with the highest feature level",
-        );
+    // A member that joins replays the log from its first level, and has the next reason meanwhile.
+    if status.lacks_served_level && status.is_member {
+        let (kind, why) = below_served_level(status);
+        add(kind, &why);
     }
     if !status.is_member {
         add(
@@ -179,13 +181,41 @@ pub(crate) fn not_ready_reasons(
         add(NotReadyKind::NoLeader, &no_leader(status));
     }
     // During a copy the replicator is there, and `waiting` has the reason.
-    if !status.replicator.connected && !matches!(status.retention.history, HistoryState::Copying { .. }) {
+    let is_copying = matches!(status.retention.history, HistoryState::Copying { .. });
+    if let Some(mismatch) = &status.version_mismatch {
+        add(NotReadyKind::ReplicatorVersion, &mismatch.to_string());
+    } else if !status.replicator.connected && !is_copying {
         add(
             NotReadyKind::ReplicatorDisconnected,
             &format!("its replicator {replicator_name} is not connected"),
         );
     }
     reasons
+}
+
+/// Why a member does not serve at its feature level. A leader of this version raises the level by itself, but one of 0.5.0 does not.
+fn below_served_level(status: &NodeCoreStatus) -> (NotReadyKind, String) {
+    let level = status.cluster_feature_level;
+    let lowest = FeatureLevel::SERVED_MIN;
+    if level >= lowest {
+        let why = format!("is catching up, and has yet to receive the raise to feature level {level}");
+        return (NotReadyKind::Recovering, why);
+    }
+    if status.last_index == OperationIndex(0) && level == FeatureLevel::FIRST {
+        let why = "the new cluster waits a moment for all members and their replicators, to start with the highest feature level";
+        return (NotReadyKind::Unformed, why.to_owned());
+    }
+    let next = if status.role == NodeRole::Leader {
+        "this node is raising it, for which a majority needs version 0.5.0 or later"
+    } else if status.leader_is_live {
+        "run 'raftctl feature-level raise', for which every member needs version 0.5.0 or later"
+    } else {
+        "a leader has to raise it"
+    };
+    let why = format!(
+        "the cluster is at feature level {level}, and this version serves only from level {lowest}: {next}"
+    );
+    (NotReadyKind::FeatureLevel, why)
 }
 
 fn no_leader(status: &NodeCoreStatus) -> String {
@@ -206,8 +236,9 @@ pub(crate) mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-    use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+    use raftlog_application::archiver::LatestArchiverCalls;
+    use raftlog_raft::feature::FeatureLevelRange;
+    use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
 
     use super::*;
     use raftlog_core::{LeaderInfo, ObservedReplicatorStatus, ReadIndexCounts, ReplicatorProgress};
@@ -254,12 +285,15 @@ pub(crate) mod tests {
                 directory_level: None,
                 feature_level: Some(FeatureLevel::LATEST),
                 retain_all: false,
+                cap: None,
             },
             feature_level_blocker: None,
-            feature_gate_blocker: None,
-            archiver_call: None,
-            rejects_old_archivers: false,
-            is_bootstrapping: false,
+            archiver_calls: LatestArchiverCalls::default(),
+            may_have_schedules: false,
+            cluster_feature_level: FeatureLevel::FIRST,
+            lacks_served_level: false,
+            version_mismatch: None,
+            feature_level_after: None,
             attributes_from: OperationIndex(0),
             attributes_hash: 0,
             keys: raftlog_core::IdempotencyKeyStats::default(),
@@ -268,7 +302,8 @@ pub(crate) mod tests {
             ticks: 0,
             outputs: 0,
             log_time_offset_micros: None,
-            event_store_obstacle: None,
+            schedule_obstacle: None,
+            erasure_obstacle: None,
             expiry: None,
             schedules: None,
             firings: raftlog_core::ScheduleFiringCounts::default(),
@@ -310,7 +345,6 @@ pub(crate) mod tests {
             waits_for_history_of: None,
             clock_offset_micros: None,
             replicator_level: None,
-            has_executor: false,
         }
     }
 
@@ -458,21 +492,48 @@ pub(crate) mod tests {
         }
     }
 
-    /// Released versions of `raftctl explain` split the reason at "; " and match these phrases. The tests of the core pin "was removed".
     #[test]
-    fn phrases_that_released_raftctl_matches_stay() {
-        let why = |change: fn(&mut NodeCoreStatus)| {
-            let mut status = with(|s| s.leader_is_live = false);
+    fn member_below_the_served_levels_says_what_raises_the_level() {
+        type Change = fn(&mut NodeCoreStatus);
+        let cases: [(Change, _); 3] = [
+            (|_| {}, "run 'raftctl feature-level raise'"),
+            (|s| s.role = NodeRole::Leader, "this node is raising it"),
+            (|s| s.leader_is_live = false, "a leader has to raise it"),
+        ];
+        for (change, next) in cases {
+            let mut status = follower();
+            status.feature_level = Some(FeatureLevel::CHUNKS);
+            status.cluster_feature_level = FeatureLevel::CHUNKS;
+            status.lacks_served_level = true;
             change(&mut status);
-            readiness(&status, "q4node1", false).why
-        };
-        assert!(why(|_| {}).starts_with("not ready: has not heard from Leader"));
-        assert!(why(|s| s.leader = None).contains("no leader is known"));
-        assert!(why(|s| s.role = NodeRole::Leader).contains("a majority has not responded"));
-        assert!(
-            why(|s| s.replicator.connected = false).ends_with("; its replicator q4node1 is not connected")
+            let ready = readiness(&status, "q4node1", false);
+            let expected = format!(
+                "the cluster is at feature level 5, and this version serves only from level 6: {next}"
+            );
+            assert!(!ready.is_ok && ready.why.contains(&expected), "{}", ready.why);
+        }
+    }
+
+    /// The command would raise the level of this cluster to the next, which ends the way back.
+    #[test]
+    fn member_that_has_missed_the_raise_does_not_ask_for_the_command() {
+        let mut status = follower();
+        status.feature_level = Some(FeatureLevel::CONSUMERS);
+        status.cluster_feature_level = FeatureLevel::SERVED_MIN;
+        status.lacks_served_level = true;
+        assert_eq!(
+            readiness(&status, "q4node1", false).why,
+            "not ready: is catching up, and has yet to receive the raise to feature level 6"
         );
-        let isolated = why(|s| s.unreachable = vec![unreachable_member(); 10].into());
-        assert!(isolated.contains("; cannot reach Node") && isolated.contains("; and 2 more"));
+    }
+
+    #[test]
+    fn reason_names_a_limited_number_of_unreachable_members() {
+        let status = with(|s| s.unreachable = vec![unreachable_member(); 10].into());
+        let why = readiness(&status, "q4node1", false).why;
+        assert!(
+            why.contains("; cannot reach Node") && why.contains("; and 2 more"),
+            "{why}"
+        );
     }
 }

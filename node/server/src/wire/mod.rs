@@ -12,7 +12,7 @@ pub(crate) use member::{
     AnnouncedAddresses, addresses_from_wire, addresses_to_wire, configuration_to_wire, leader_to_wire,
     members_from_wire, members_to_wire, membership_change_from_wire,
 };
-pub(crate) use packed::{ACCEPTS_PACKED, CachingEntryEncoder, unpack};
+pub(crate) use packed::{ACCEPTS_PACKED, CachingEntryEncoder};
 pub(crate) use raft::{
     RaftMessageEnvelope, append_entries_from_wire, append_entries_to_wire, append_response_from_wire,
     append_response_to_wire, compare_hash_from_wire, compare_hash_to_wire, compared_from_wire,

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use raftlog_application::entry::{ClientSessionSequence, LogEntry, Payload, PlainOperation, packed};
-use raftlog_proto::v1;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use super::MalformedMessageError;
 use super::entry::{check_lengths, entry_from_wire, entry_to_wire};
 
-/// The response header by which a follower says that it reads `packed_operations`.
+/// The response header by which a follower says that it reads `packed_operations`. Leaders of version 0.5.0 look for it.
 pub(crate) const ACCEPTS_PACKED: &str = "raftlog-packed-operations";
 
 const TRUNCATED: MalformedMessageError = MalformedMessageError("packed_operations: length");
@@ -197,15 +196,6 @@ fn header(from: &mut &[u8]) -> Result<([u64; 5], usize, usize), TryGetError> {
     ))
 }
 
-/// Moves the packed operations of this node's own request to `entries`, for a follower of a version that would ignore them.
-pub(crate) fn unpack(request: &mut v1::AppendEntriesRequest) {
-    let packed = std::mem::take(&mut request.packed_operations);
-    let mut entries = Vec::new();
-    decode(&packed, LogIndex(request.previous_log_index), &mut entries)
-        .expect("the entries of a log are valid");
-    request.entries.extend(entries.into_iter().map(entry_to_wire));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -233,29 +223,16 @@ mod tests {
     }
 
     #[test]
-    fn followers_of_both_versions_get_the_same_entries() {
+    fn packed_operations_are_decoded_as_they_were_sent() {
         let mut packer = CachingEntryEncoder::default();
         for (term, range) in [(1, 0..6), (1, 0..6), (2, 0..6), (2, 1..6), (2, 0..5)] {
             let sent = entries(Term(term))[range].to_vec();
             let Some(PackedLogEntries::Operations(packed_operations)) = packer.pack(&sent) else {
                 panic!("operations are packed")
             };
-            let mut request = v1::AppendEntriesRequest {
-                previous_log_index: (sent[0].log_index - 1).0,
-                packed_operations,
-                ..Default::default()
-            };
             let mut received = Vec::new();
-            decode(
-                &request.packed_operations,
-                LogIndex(request.previous_log_index),
-                &mut received,
-            )
-            .unwrap();
+            decode(&packed_operations, sent[0].log_index - 1, &mut received).unwrap();
             assert_eq!(received, sent);
-            unpack(&mut request);
-            assert!(request.packed_operations.is_empty());
-            assert!(sent.into_iter().map(entry_to_wire).eq(request.entries));
         }
     }
 

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockJumpHistory;
 use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody, WallClock};
 use raftlog_proto::v1;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::message::{
-    AppendEntriesResponse, LogConflict, LogPosition, READS_MAX, ReadIndexResponse, RequestVote,
-    RunningHashAtEntry, StorageFullStatus, VoteResponse,
+    AppendEntriesResponse, LogConflict, LogPosition, READS_MAX, ReadIndexResponse, ReportedExecutor,
+    RequestVote, RunningHashAtEntry, StorageFullStatus, VoteResponse,
 };
 use raftlog_time::UnixMicros;
 
@@ -19,16 +20,16 @@ use super::{MalformedMessageError, feature_level, header};
 
 /// The fields that all messages have in addition to their bodies.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RaftMessageEnvelope {
+pub(crate) struct RaftMessageEnvelope<'a> {
     pub(crate) cluster: ClusterId,
     pub(crate) from: MemberId,
     pub(crate) to: MemberId,
     pub(crate) term: Term,
     pub(crate) level: FeatureLevel,
-    pub(crate) wall_clock: Option<WallClock>,
+    pub(crate) wall_clock: Option<&'a WallClock>,
 }
 
-impl RaftMessageEnvelope {
+impl RaftMessageEnvelope<'_> {
     fn header(self) -> v1::Header {
         v1::Header {
             feature_level: self.level.get().into(),
@@ -68,12 +69,13 @@ fn message(
     })
 }
 
-/// The sender's wall clock, unless its version does not report it.
+/// The sender's wall clock, once it has read it.
 fn wall_clock_from_wire(header: Option<&v1::Header>) -> Option<WallClock> {
     let known = |micros| (micros > 0).then_some(UnixMicros(micros));
     Some(WallClock {
         own: known(header?.wall_clock_micros)?,
         trusted: known(header?.trusted_clock_micros),
+        jumps: None,
     })
 }
 
@@ -83,16 +85,13 @@ pub(crate) fn level_to_wire(level: Option<FeatureLevel>) -> u32 {
 }
 
 fn supports_from_wire(min: u32, max: u32) -> Result<FeatureLevelRange, MalformedMessageError> {
-    if (min, max) == (0, 0) {
-        return Ok(FeatureLevelRange::UNSTATED);
-    }
     let supports = FeatureLevelRange::new(feature_level(min)?, feature_level(max)?);
     supports.ok_or(MalformedMessageError("feature_level_max"))
 }
 
 /// The request for a [`ReplicaMessageBody::RequestVote`].
 pub(crate) fn request_vote_to_wire(
-    envelope: RaftMessageEnvelope,
+    envelope: RaftMessageEnvelope<'_>,
     vote: RequestVote,
 ) -> v1::RequestVoteRequest {
     v1::RequestVoteRequest {
@@ -127,7 +126,7 @@ pub(crate) fn request_vote_from_wire(
 
 /// The response for a [`ReplicaMessageBody::Vote`].
 pub(crate) fn vote_to_wire(
-    envelope: RaftMessageEnvelope,
+    envelope: RaftMessageEnvelope<'_>,
     pre_vote: bool,
     answer: VoteResponse,
 ) -> v1::RequestVoteResponse {
@@ -159,7 +158,7 @@ pub(crate) fn vote_from_wire(
 }
 
 /// The request for a [`ReplicaMessageBody::TimeoutNow`].
-pub(crate) fn timeout_now_to_wire(envelope: RaftMessageEnvelope) -> v1::TimeoutNowRequest {
+pub(crate) fn timeout_now_to_wire(envelope: RaftMessageEnvelope<'_>) -> v1::TimeoutNowRequest {
     v1::TimeoutNowRequest {
         header: Some(envelope.header()),
         term: envelope.term.0,
@@ -183,7 +182,7 @@ pub(crate) fn timeout_now_from_wire(
 
 /// The request for a [`ReplicaMessageBody::CompareHash`].
 pub(crate) fn compare_hash_to_wire(
-    envelope: RaftMessageEnvelope,
+    envelope: RaftMessageEnvelope<'_>,
     own: RunningHashAtEntry,
 ) -> v1::CompareHashRequest {
     v1::CompareHashRequest {
@@ -215,7 +214,7 @@ pub(crate) fn compare_hash_from_wire(
 
 /// The response for a [`ReplicaMessageBody::CompareHashResponse`].
 pub(crate) fn compared_to_wire(
-    envelope: RaftMessageEnvelope,
+    envelope: RaftMessageEnvelope<'_>,
     own: RunningHashAtEntry,
 ) -> v1::CompareHashResponse {
     v1::CompareHashResponse {
@@ -247,7 +246,7 @@ pub(crate) fn compared_from_wire(
 
 /// The request for a [`ReplicaMessageBody::AppendEntries`].
 pub(crate) fn append_entries_to_wire(
-    envelope: RaftMessageEnvelope,
+    envelope: RaftMessageEnvelope<'_>,
     append: ReplicaAppendEntries,
     packer: &mut CachingEntryEncoder,
 ) -> v1::AppendEntriesRequest {
@@ -271,6 +270,11 @@ pub(crate) fn append_entries_to_wire(
         previous_running_hash: append.previous_hash,
         ..Default::default()
     };
+    if let Some(jumps) = envelope.wall_clock.and_then(|clock| clock.jumps.as_ref()) {
+        let mut encoded = Vec::new();
+        jumps.encode(&mut encoded);
+        request.clock_jumps = encoded.into();
+    }
     match packer.pack(&append.entries) {
         Some(PackedLogEntries::Operations(packed)) => request.packed_operations = packed,
         Some(PackedLogEntries::Entries(packed)) => request.packed_entries = packed,
@@ -327,19 +331,26 @@ pub(crate) fn append_entries_from_wire(
         minimum_election_timeout: Duration::from_micros(request.minimum_election_timeout_micros),
         read_responses: read_responses.collect(),
     };
+    let mut attachment = wall_clock_from_wire(request.header.as_ref());
+    if let Some(clock) = &mut attachment
+        && !request.clock_jumps.is_empty()
+    {
+        let jumps = ClockJumpHistory::decode(&request.clock_jumps);
+        clock.jumps = Some(Arc::new(jumps.ok_or(MalformedMessageError("clock_jumps"))?));
+    }
     Ok(ReplicaMessage {
         from,
         to,
         term,
         level,
         body: ReplicaMessageBody::AppendEntries(body),
-        attachment: wall_clock_from_wire(request.header.as_ref()),
+        attachment,
     })
 }
 
 /// The response for a [`ReplicaMessageBody::AppendEntriesResponse`].
 pub(crate) fn append_response_to_wire(
-    envelope: RaftMessageEnvelope,
+    envelope: RaftMessageEnvelope<'_>,
     response: AppendEntriesResponse,
 ) -> v1::AppendEntriesResponse {
     let conflict = response.conflict.map(|conflict| v1::Conflict {
@@ -365,10 +376,32 @@ pub(crate) fn append_response_to_wire(
         execution_fails: response.execution_fails,
         history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
-        has_executor: response.has_executor,
+        has_executor: response.executor.executes(),
+        executor: executor_to_wire(response.executor).into(),
         retain_all: response.history_after.is_some(),
         watched: response.is_watched,
         affordable_pool_size: None,
+    }
+}
+
+fn executor_to_wire(executor: ReportedExecutor) -> v1::FollowerExecutor {
+    match executor {
+        ReportedExecutor::Unknown => v1::FollowerExecutor::Unknown,
+        ReportedExecutor::None => v1::FollowerExecutor::None,
+        ReportedExecutor::Log => v1::FollowerExecutor::Log,
+        ReportedExecutor::Other => v1::FollowerExecutor::Other,
+    }
+}
+
+/// A follower of 0.5.0 states only `has_executor`, which is also false until its replicator has connected.
+fn executor_from_wire(response: &v1::AppendEntriesResponse) -> ReportedExecutor {
+    match response.executor() {
+        v1::FollowerExecutor::Unspecified if response.has_executor => ReportedExecutor::Other,
+        v1::FollowerExecutor::Unspecified if response.replicator_feature_level > 0 => ReportedExecutor::None,
+        v1::FollowerExecutor::Unspecified | v1::FollowerExecutor::Unknown => ReportedExecutor::Unknown,
+        v1::FollowerExecutor::None => ReportedExecutor::None,
+        v1::FollowerExecutor::Log => ReportedExecutor::Log,
+        v1::FollowerExecutor::Other => ReportedExecutor::Other,
     }
 }
 
@@ -391,6 +424,7 @@ pub(crate) fn append_response_from_wire(
         }),
     };
     let level = level_from_wire(response.header.as_ref())?;
+    let executor = executor_from_wire(&response);
     let body = AppendEntriesResponse {
         round: response.round,
         match_index: LogIndex(response.match_log_index),
@@ -412,7 +446,7 @@ pub(crate) fn append_response_from_wire(
             .then_some(LogIndex(response.history_after_log_index)),
         execution_fails: response.execution_fails,
         is_watched: response.watched,
-        has_executor: response.has_executor,
+        executor,
         replicator_level: match response.replicator_feature_level {
             0 => None,
             level => Some(feature_level(level)?),
@@ -466,9 +500,10 @@ mod tests {
     const CLOCK: Option<WallClock> = Some(WallClock {
         own: UnixMicros(1_800_000_000_000_000),
         trusted: Some(UnixMicros(1_700_000_000_000_000)),
+        jumps: None,
     });
 
-    fn envelope() -> RaftMessageEnvelope {
+    fn envelope() -> RaftMessageEnvelope<'static> {
         let (cluster, from, to) = ids();
         RaftMessageEnvelope {
             cluster,
@@ -476,7 +511,7 @@ mod tests {
             to,
             term: Term(TERM),
             level: LEVEL,
-            wall_clock: CLOCK,
+            wall_clock: const { &CLOCK }.as_ref(),
         }
     }
 
@@ -590,6 +625,22 @@ mod tests {
         )
     }
 
+    #[test]
+    fn executor_of_a_follower_that_states_only_has_executor_is_derived() {
+        for (has_executor, replicator_feature_level, expected) in [
+            (true, 0, ReportedExecutor::Other),
+            (false, 6, ReportedExecutor::None),
+            (false, 0, ReportedExecutor::Unknown),
+        ] {
+            let response = v1::AppendEntriesResponse {
+                replicator_feature_level,
+                has_executor,
+                ..Default::default()
+            };
+            assert_eq!(executor_from_wire(&response), expected);
+        }
+    }
+
     proptest! {
         #[test]
         fn append_entries_round_trips(append in append_entries()) {
@@ -600,6 +651,18 @@ mod tests {
                 append_entries_from_wire(from, to, wire),
                 Ok(ReplicaMessage { from, to, term: Term(TERM), level: LEVEL, body: ReplicaMessageBody::AppendEntries(append), attachment: CLOCK })
             );
+        }
+
+        #[test]
+        fn append_entries_carry_the_jumps_of_the_clocks(append in append_entries(), byte in 1..=u8::MAX) {
+            let (_, from, to) = ids();
+            let jumps = Some(Arc::new(ClockJumpHistory::decode(&[byte; 128]).unwrap()));
+            let clock = CLOCK.map(|clock| WallClock { jumps, ..clock });
+            let envelope = RaftMessageEnvelope { wall_clock: clock.as_ref(), ..envelope() };
+            let mut wire = append_entries_to_wire(envelope, append, &mut CachingEntryEncoder::default());
+            prop_assert_eq!(append_entries_from_wire(from, to, wire.clone()).unwrap().attachment, clock);
+            wire.clock_jumps.truncate(127);
+            prop_assert_eq!(append_entries_from_wire(from, to, wire), Err(MalformedMessageError("clock_jumps")));
         }
 
         #[test]
@@ -712,7 +775,7 @@ mod tests {
                 history_after: conflict.map(|conflict| conflict.hint.index),
                 execution_fails: conflict.is_some(),
                 replicator_level: conflict.map(|_| FeatureLevel::LATEST),
-                has_executor: conflict.is_some(),
+                executor: conflict.map_or(ReportedExecutor::Unknown, |_| ReportedExecutor::Log),
                 is_watched: conflict.is_none(),
                 reserved_bytes: conflict.map(|_| 2 << 20),
             };
@@ -817,9 +880,9 @@ mod tests {
         assert!(append_response_from_wire(from, to, response).is_err());
     }
 
-    /// Messages of earlier versions have no feature levels, and unknown fields of later versions are ignored.
+    /// Unknown fields of later versions are ignored.
     #[test]
-    fn messages_of_earlier_and_later_versions_are_accepted() {
+    fn messages_of_later_versions_are_accepted_and_invalid_levels_are_not() {
         let (_, from, to) = ids();
         let append = ReplicaAppendEntries {
             previous: LogPosition {
@@ -847,29 +910,13 @@ mod tests {
             (message.level, message.body),
             (LEVEL, ReplicaMessageBody::AppendEntries(append))
         );
-        let earlier = v1::AppendEntriesResponse {
-            header: Some(header(ids().0, from, to)),
-            term: TERM,
-            ..Default::default()
-        };
-        let message = append_response_from_wire(from, to, earlier.clone()).unwrap();
-        let ReplicaMessageBody::AppendEntriesResponse(response) = message.body else {
-            panic!("a response")
-        };
-        assert_eq!(
-            (
-                message.level,
-                message.attachment,
-                response.supports,
-                response.replicator_level
-            ),
-            (FeatureLevel::FIRST, None, FeatureLevelRange::UNSTATED, None)
-        );
-        for (min, max) in [(0, 1), (2, 1), (1, 256)] {
+        for (min, max) in [(0, 0), (0, 1), (2, 1), (1, 256)] {
             let response = v1::AppendEntriesResponse {
+                header: Some(header(ids().0, from, to)),
+                term: TERM,
                 feature_level_min: min,
                 feature_level_max: max,
-                ..earlier.clone()
+                ..Default::default()
             };
             let error = append_response_from_wire(from, to, response).unwrap_err();
             assert!(

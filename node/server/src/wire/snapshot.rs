@@ -3,6 +3,7 @@
 use raftlog_proto::v1;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{parent_from_wire, parent_to_wire};
 use raftlog_storage::snapshots::{
@@ -81,6 +82,7 @@ fn history_to_wire(offer: &HistoryOffer) -> v1::HistoryOffer {
         configuration: Some(configuration_to_wire(&offer.configuration)),
         parent: offer.parent.map(parent_to_wire),
         executed_by_parent: offer.executed_by_parent.0,
+        feature_level: offer.feature_level.get().into(),
     }
 }
 
@@ -97,6 +99,8 @@ fn history_from_wire(offer: v1::HistoryOffer) -> Result<Box<HistoryOffer>, Malfo
         )?,
         parent: offer.parent.and_then(parent_from_wire),
         executed_by_parent: OperationIndex(offer.executed_by_parent),
+        feature_level: FeatureLevel::new(offer.feature_level.try_into().unwrap_or(u8::MAX))
+            .unwrap_or_default(),
     }))
 }
 

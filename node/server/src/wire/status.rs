@@ -1,11 +1,11 @@
 //! The status of a node, for clients and peers.
 
 use raftlog_access::AccessGuard;
-use raftlog_application::feature_gate::FeatureGateBlocker;
 use raftlog_process::clock;
 use raftlog_proto::v1;
 use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_replicate_log::archivers;
 
 use super::MalformedMessageError;
 use super::member::{configuration_from_wire, configuration_to_wire, leader_to_wire, members_from_wire};
@@ -24,7 +24,9 @@ pub(crate) fn status_to_wire(
     guard: &AccessGuard,
 ) -> v1::NodeStatus {
     let space = core.space();
+    let forecasts = core.forecaster().latest();
     let (commits, backlog) = core.timings().report(clock::now());
+    let leader_silence = core.timings().leader_silence(status, clock::now());
     let security = guard.security();
     let ready = readiness::readiness(status, &config.replicator_name, stopping);
     let progress = status.progress.iter().map(|member| v1::MemberProgress {
@@ -56,10 +58,12 @@ pub(crate) fn status_to_wire(
         executor: status.replicator.executor.as_deref().cloned(),
         client_address: config.replicator_address(status.replicator.client_port),
         backlog,
+        volume: forecasts.replicator,
         feature_level_max: level_to_wire(status.replicator.feature_level),
         directory_feature_level: level_to_wire(status.replicator.directory_level),
         first_index: status.replicator.progress.first_index.0,
         retain_all: status.replicator.retain_all,
+        cap: status.replicator.cap.map(Into::into),
     };
     let snapshot_failure = status
         .snapshot_failure
@@ -68,6 +72,7 @@ pub(crate) fn status_to_wire(
             message: failure.message.clone(),
             attempts: failure.attempts,
         });
+    let archiver_calls = status.archiver_calls.iter();
     v1::NodeStatus {
         cluster_id: status.cluster_id.map_or(0, ClusterId::get),
         member_id: status.member_id.get(),
@@ -93,7 +98,7 @@ pub(crate) fn status_to_wire(
         version: raftlog_version::VERSION.into(),
         git_commit: raftlog_version::COMMIT.into(),
         bootstrap: status.bootstrap.as_deref().map(configuration_to_wire),
-        elected_by: status.elected_by.map(|by| by.to_string()).unwrap_or_default(),
+        elected_by: status.elected_by.map_or_default(|by| by.to_string()),
         disk_full: status.disks.full,
         lacks_room: status.disks.lack_space,
         committed_batches: commits.batches,
@@ -114,6 +119,8 @@ pub(crate) fn status_to_wire(
         feature_level_max: status.supports.max().get().into(),
         disk_bytes: space.bytes,
         disk_free_bytes: space.free_bytes,
+        volume: forecasts.node,
+        leader_contact_milliseconds: leader_silence.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),
         unreachable: unreachable.collect(),
         tls_peers: security.modes.peers.to_string(),
         tls_clients: security.modes.clients.to_string(),
@@ -122,39 +129,17 @@ pub(crate) fn status_to_wire(
         access_rules: guard.has_rules(),
         security_problem: guard.problem().unwrap_or_default(),
         feature_level_wait: status.feature_level_blocker.map(blocker_to_wire),
+        feature_level_after: status.feature_level_after.map(|index| index.0),
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
         expiry: status.expiry.as_deref().cloned(),
         schedules: status.schedules.clone(),
         history: history_to_wire(status),
-        feature_gate: gate_to_wire(status, core, config),
-        rejected_archiver: rejected_archiver(status).unwrap_or_default(),
+        archiver_calls: archiver_calls
+            .map(|call| archivers::encode(clock::now(), call))
+            .collect(),
     }
-}
-
-fn rejected_archiver(status: &NodeCoreStatus) -> Option<String> {
-    let call = status.archiver_call.as_ref()?;
-    let is_rejected = status.rejects_old_archivers && call.shows_old_archiver(clock::now());
-    is_rejected.then(|| call.name.to_string())
-}
-
-/// `None` while the features of level 6 may be used.
-fn gate_to_wire(
-    status: &NodeCoreStatus,
-    core: &NodeCoreHandle,
-    config: &NodeServerConfig,
-) -> Option<v1::FeatureGateStatus> {
-    let old_archiver = match status.feature_gate_blocker.as_ref()? {
-        FeatureGateBlocker::Level => String::new(),
-        archiver @ FeatureGateBlocker::OldArchiver { .. } => archiver.to_string(),
-    };
-    let own = (!config.expiry.rules.is_empty()).then(|| "--expire".to_owned());
-    let of_replicator = core.gated_replicator_flags().borrow().clone();
-    Some(v1::FeatureGateStatus {
-        old_archiver,
-        waiting_flags: own.into_iter().chain(of_replicator).collect(),
-    })
 }
 
 /// The member's history; `None` if it drops old operations.
@@ -196,19 +181,17 @@ pub(crate) fn history_to_wire(status: &NodeCoreStatus) -> Option<v1::HistoryStat
 /// Why a leader does not raise the feature level.
 pub(crate) fn blocker_to_wire(blocker: FeatureLevelBlocker) -> v1::FeatureLevelWait {
     use v1::FeatureLevelWaitKind as Kind;
-    let (kind, remaining) = match blocker {
-        FeatureLevelBlocker::Unresponsive(_) => (Kind::NoAnswer, 0),
-        FeatureLevelBlocker::OldNode(_) => (Kind::OldNode, 0),
-        FeatureLevelBlocker::NoReplicator(_) => (Kind::NoReplicator, 0),
-        FeatureLevelBlocker::OldReplicator(_) => (Kind::OldReplicator, 0),
-        FeatureLevelBlocker::Delay(remaining) => (Kind::Delay, remaining.as_millis()),
-        FeatureLevelBlocker::Command => (Kind::Command, 0),
-        FeatureLevelBlocker::Raising => (Kind::Raising, 0),
+    let kind = match blocker {
+        FeatureLevelBlocker::Unresponsive(_) => Kind::NoAnswer,
+        FeatureLevelBlocker::OldNode(_) => Kind::OldNode,
+        FeatureLevelBlocker::NoReplicator(_) => Kind::NoReplicator,
+        FeatureLevelBlocker::Command => Kind::Command,
+        FeatureLevelBlocker::Raising => Kind::Raising,
     };
     v1::FeatureLevelWait {
         kind: kind.into(),
         node: blocker.node().unwrap_or_default(),
-        remaining_milliseconds: remaining.try_into().unwrap_or(u64::MAX),
+        remaining_milliseconds: 0,
         message: blocker.to_string(),
     }
 }

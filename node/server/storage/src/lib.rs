@@ -242,6 +242,7 @@
 //! Maps only save time, and versions that do not know them ignore them. Without a valid map, whole batches are read from
 //! the entry of the sparse index on, until [`Wal::verify_in_background`] has built the map.
 
+pub mod archived;
 mod disk;
 mod error;
 #[cfg(feature = "fuzzing")]
@@ -262,7 +263,7 @@ pub use disk::simulated;
 pub use disk::{
     BackgroundDiskReader, DataFileName, DirectoryLock, DiskBackend, DiskCallbacks, DiskCompletion, DiskError,
     DiskErrorKind, DiskIoOp, DiskOpOutcome, DiskThread, FileInfo, FileSystemDiskBackend, LOCK_FILE,
-    LOCK_WAIT_MAX,
+    LOCK_WAIT_MAX, PRIVATE_DIRECTORY_MODE, create_private_directory,
 };
 pub use error::{FatalStorageError, FilesLostError, StorageOpenError, WalContentRejection};
 pub use record::WalRecord;

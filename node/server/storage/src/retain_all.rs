@@ -1,5 +1,7 @@
-//! Remembers `--retain-all` in a data directory, so that a start without the flag drops no history. The empty file `retain-all` records
-//! the setting. It needs no space on a full disk, and version 0.2.0 ignores it.
+//! Remembers an explicit `--retain-all` in a data directory. The empty file `retain-all` records it, and needs no space on a full disk.
+//!
+//! A process without the flag keeps everything too, unless its replicator has a cap. The flag also overrules a cap, and has a member
+//! refuse to begin its history later.
 
 use std::fmt;
 
@@ -9,7 +11,7 @@ use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp,
 
 pub(crate) const FILE: DataFileName = DataFileName::named("retain-all");
 
-/// Whether a process keeps every operation, according to its flags and its data directory.
+/// Whether a process has `--retain-all`, according to its flags and its data directory.
 #[derive(Debug, Clone, Copy)]
 pub struct RetainAllSetting {
     flag: Option<bool>,
@@ -19,8 +21,6 @@ pub struct RetainAllSetting {
 /// A warning about the setting. Its text is printed after the name of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RetainAllWarning {
-    /// Only the data directory has the setting.
-    FlagMissing,
     /// The flags have ended the setting.
     Ended,
     /// The disk has no space to record the setting.
@@ -39,7 +39,7 @@ impl RetainAllSetting {
         Ok(Self { flag, is_remembered })
     }
 
-    /// Whether the process keeps every operation.
+    /// Whether the flags give the setting, or say nothing while the directory has it.
     pub fn is_on(self) -> bool {
         self.flag.unwrap_or(self.is_remembered)
     }
@@ -48,7 +48,6 @@ impl RetainAllSetting {
     /// not end the setting of another member.
     pub fn store(self, disk: &mut dyn DiskBackend) -> Result<Option<RetainAllWarning>, DiskError> {
         match (self.flag, self.is_remembered) {
-            (None, true) => Ok(Some(RetainAllWarning::FlagMissing)),
             (Some(false), true) => {
                 disk.execute(&DiskIoOp::Remove { file: FILE })?;
                 Ok(Some(RetainAllWarning::Ended))
@@ -59,12 +58,12 @@ impl RetainAllSetting {
                 }
                 remembered => remembered.map(|()| None),
             },
-            (None | Some(false), false) | (Some(true), true) => Ok(None),
+            (None, _) | (Some(false), false) | (Some(true), true) => Ok(None),
         }
     }
 }
 
-/// Makes a process that starts in this directory keep every operation, unless its flags end that.
+/// Gives the setting to a process that starts in this directory, unless its flags end it.
 pub fn remember(disk: &mut dyn DiskBackend) -> Result<(), DiskError> {
     let data = Bytes::new();
     disk.execute(&DiskIoOp::Replace { file: FILE, data }).map(drop)
@@ -73,12 +72,8 @@ pub fn remember(disk: &mut dyn DiskBackend) -> Result<(), DiskError> {
 impl fmt::Display for RetainAllWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::FlagMissing => f.write_str(
-                "keeps every operation although --retain-all is missing, because its data directory remembers the flag: give \
-                 --retain-all again, or --retain-all=false to drop old operations",
-            ),
             Self::Ended => f.write_str(
-                "no longer keeps every operation, because its flags end --retain-all: it drops old operations from now on",
+                "ends --retain-all, as its flags say: from now on, a cap of the replicator drops old operations",
             ),
             Self::NotRemembered(error) => write!(
                 f,
@@ -105,8 +100,8 @@ mod tests {
             (None, (false, None)),
             (Some(false), (false, None)),
             (Some(true), (true, None)),
-            (None, (true, Some(RetainAllWarning::FlagMissing))),
-            (None, (true, Some(RetainAllWarning::FlagMissing))),
+            (None, (true, None)),
+            (None, (true, None)),
             (Some(true), (true, None)),
             (Some(false), (false, Some(RetainAllWarning::Ended))),
             (None, (false, None)),

@@ -1,6 +1,6 @@
 //! The changes of certificates that deserve an Event.
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::EventType;
 
 use crate::ca::certificate::DAY;

@@ -588,7 +588,6 @@ mod tests {
                     members: vec![MemberTlsState {
                         votes: true,
                         runs: true,
-                        responds: true,
                         tls: Some(tls),
                     }],
                     mode: None,

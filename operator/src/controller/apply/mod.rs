@@ -3,6 +3,7 @@
 pub mod applier;
 pub mod certificate_events;
 pub mod certificates;
+pub mod consumer_owners;
 pub mod drift;
 pub mod error;
 pub mod expectations;

@@ -1,17 +1,16 @@
 //! The blockers that keep the spec of a RaftConsumer from taking effect, and the additions or changes that remove them. Pure.
 
 use kube::ResourceExt as _;
-use raftlog_health::{CONSUMERS_LEVEL, DeliverProblem, DeliverProblemKind};
+use raftlog_health::{DeliverProblem, DeliverProblemKind};
 
 use super::copy;
 use super::observe::{ObservedConsumerPod, ObservedRaftConsumer, ReferencedCluster};
 use super::plan::{APPLY, ConsumerReconcilePlan};
 use crate::controller::apply::error::PERMANENT_REASONS;
 use crate::controller::apply::failures::ReconcileFailureTracker;
-use crate::controller::report::condition::FEATURE_LEVEL_PENDING;
 use crate::controller::report::conditions::word;
 use crate::crd::RaftConsumer;
-use crate::resources::consumer::{WorkerTransport, cluster_of, name_in_cluster, sources};
+use crate::resources::consumer::{WorkerTransport, cluster_of, name_in_cluster, owner, sources};
 use crate::resources::{access, names, network_policy};
 use crate::text::excerpt;
 
@@ -113,21 +112,7 @@ impl<'a> ConsumerStatusContext<'a> {
                     "{cluster} does not exist: create it, or create this RaftConsumer again with another clusterRef"
                 ),
             )),
-            ReferencedCluster::Rejected => None,
-            ReferencedCluster::Found(found, _) => {
-                let level = found.status.as_ref()?.feature_level?;
-                (level < i64::from(CONSUMERS_LEVEL)).then(|| {
-                    let message = format!(
-                        "{cluster} has feature level {level}, and consumers need {CONSUMERS_LEVEL}: upgrade its images, and see its \
-                         condition FeatureLevelPending"
-                    );
-                    // The cluster raises its level by itself if it can, which its condition says.
-                    let mut conditions = found.status.iter().flat_map(|status| &status.conditions);
-                    let rises = conditions.any(|one| one.type_ == FEATURE_LEVEL_PENDING && one.status == "True");
-                    let kind = if rises { transient } else { permanent };
-                    kind("FeatureUnavailable", message)
-                })
-            }
+            ReferencedCluster::Rejected | ReferencedCluster::Found(..) => None,
         }
     }
 
@@ -247,8 +232,11 @@ impl<'a> ConsumerStatusContext<'a> {
             DeliverProblemKind::Forbidden => permanent(
                 "AccessDenied",
                 format!(
-                    "{said}; the ServiceAccount has to own the consumer, and needs a rule: {}",
-                    self.rule()
+                    "{said}; the ServiceAccount has to own the consumer, and needs a rule: {}; if consumer {} has another owner, \
+                     an administrator declares it with --owner {}",
+                    self.rule(),
+                    name_in_cluster(self.consumer),
+                    owner(self.consumer)
                 ),
             ),
             DeliverProblemKind::ConsumerDiffers => permanent(
@@ -286,17 +274,26 @@ impl<'a> ConsumerStatusContext<'a> {
         };
         let spec = &self.consumer.spec;
         let filter: Vec<&String> = spec.subjects.iter().chain(&spec.prefixes).collect();
-        let is_open = matches!(&self.observed.cluster, ReferencedCluster::Found(cluster, _) if access::is_open_by_default(cluster));
-        let (prefixes, list) = if filter.is_empty() || is_open {
-            (String::new(), "rules")
+        let (is_open, default_rule) = match &self.observed.cluster {
+            ReferencedCluster::Found(cluster, _) => (
+                access::leaves_anonymous_to_default(cluster),
+                access::advice_to_keep_default_rule(cluster),
+            ),
+            _ => (false, String::new()),
+        };
+        // The spec as it was written may lack `anonymous`, which rules with prefixes need.
+        let (prefixes, list, anonymous) = if filter.is_empty() || is_open {
+            (String::new(), "rules", "")
         } else {
+            let prefixes = format!(", prefixes: {}", serde_json::json!(filter));
             (
-                format!(", prefixes: {}", serde_json::json!(filter)),
+                prefixes,
                 "prefixRules",
+                ", which needs spec.access.anonymous, such as []",
             )
         };
         format!(
-            "add {{who: {{serviceAccount: {}/{}}}, may: [consume, read]{prefixes}}} to spec.access.{list} of {}{tls}",
+            "add {{who: {{serviceAccount: {}/{}}}, may: [consume, read]{prefixes}}} to spec.access.{list} of {}{anonymous}{default_rule}{tls}",
             self.consumer.namespace().unwrap_or_default(),
             spec.service_account_name,
             self.cluster()

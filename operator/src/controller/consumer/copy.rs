@@ -33,7 +33,7 @@ fn made_for(object: &Value) -> Option<NamespacedRaftClusterName> {
     if let Some(annotation) = object["metadata"]["annotations"][HOME].as_str() {
         return NamespacedRaftClusterName::parse(annotation);
     }
-    // Version 0.3.0 wrote no annotation, but the name of the consumer has the namespace and the name of its RaftConsumer.
+    // A backup may have an object without the annotation. The name of the consumer has the namespace and the name of its RaftConsumer.
     let (namespace, name) = object.pointer(NAME)?.as_str()?.split_once('.')?;
     Some(NamespacedRaftClusterName::new(namespace, name))
 }

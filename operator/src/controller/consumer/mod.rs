@@ -1,7 +1,9 @@
 //! RaftConsumers. Each has a task that [observes](observe), [plans](plan), applies, and reports a [status].
 //!
-//! The operator never uses its own credentials for a consumer: it never calls the cluster about it, and knows only what the pods report.
-//! Nothing here writes an object of a RaftCluster, and RaftClusters depend on nothing here: an older chart has neither the CRD nor the RBAC
+//! These tasks never use the operator's credentials for a consumer: they never call the cluster, and know only what the pods report. The
+//! task of the cluster gives a consumer without an owner [its owner](super::apply::consumer_owners).
+//!
+//! Nothing here writes an object of a RaftCluster, and no RaftCluster waits for anything here: an installation may lack the CRD or the RBAC
 //! permissions.
 
 mod blocker;

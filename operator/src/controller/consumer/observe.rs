@@ -5,21 +5,24 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use raftlog_health::{DeliverProblemKind, DeliverStatus};
+use raftlog_tls::TlsMode;
 use serde_json::{Value, json};
 
 use super::ConsumerController;
+use crate::ca::mode;
 use crate::controller::observe::listener::NamespacedName;
 use crate::controller::observe::nodes::LatestNodeStatusReport;
 use crate::controller::observe::{ownership, status_page, stored};
-use crate::controller::report::condition::HIBERNATED;
+use crate::controller::report::condition::{ACCESS_UNRESTRICTED, HIBERNATED};
 use crate::controller::view::container::{PodProblem, cause_of_end};
 use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::{RaftCluster, RaftConsumer};
 use crate::resources::KubeObjectKind;
+use crate::resources::access::{self, AccessDefault, CertificateSupply};
 use crate::resources::consumer::cluster_of;
 use crate::resources::hibernation::HibernationPhase;
 use crate::resources::names::{self, CONSUMER_PORT};
@@ -39,7 +42,7 @@ pub(super) enum ReferencedCluster {
     Missing,
     /// The operator rejects its spec. Its pods may still serve.
     Rejected,
-    /// The cluster with its status, and the CAs for its clients once they are published.
+    /// The cluster with its completed spec and its status, and the CAs for its clients once they are published.
     Found(Box<RaftCluster>, Option<String>),
 }
 
@@ -218,8 +221,32 @@ fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> ReferencedClust
     };
     stored::parse_cluster(&object).map_or(ReferencedCluster::Rejected, |mut cluster| {
         cluster.status = Some(stored::parse_status(&object));
+        complete_access(&mut cluster, all.shared.certificates_by_default);
         ReferencedCluster::Found(Box::new(cluster), cache.cas(namespace, name))
     })
+}
+
+/// Completes the spec as the cluster's task does, by what that has reported in the status. No permission depends on this.
+pub(super) fn complete_access(cluster: &mut RaftCluster, certificates_by_default: bool) {
+    let status = cluster.status.as_ref();
+    let mut conditions = status.iter().flat_map(|status| &status.conditions);
+    let is_open = conditions.any(|one| one.type_ == ACCESS_UNRESTRICTED && one.status == "True");
+    let peers = status.and_then(|status| status.tls.as_ref());
+    // Only a cluster that was found open runs without an access file, and so without a mode.
+    let has_no_file = peers.is_none() && status.is_some_and(|status| status.cluster_id.is_some());
+    let peers = peers
+        .and_then(|tls| mode::parse(&tls.peers))
+        .unwrap_or(TlsMode::Off);
+    let default = if is_open || has_no_file {
+        AccessDefault::Open
+    } else {
+        AccessDefault::Closed
+    };
+    access::complete(
+        cluster,
+        default,
+        CertificateSupply::of(certificates_by_default, peers),
+    );
 }
 
 /// The view of a pod. Returns `None` for a pod that has terminated permanently, as after an eviction: Kubernetes keeps such a pod, but has

@@ -3,8 +3,8 @@
 //! Ready, Reconciling and Stalled are about the spec. Problems with the deliveries set only Degraded, so that the outage of an endpoint
 //! fails no deployment.
 
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use raftlog_health::{DeliverConsumerStats, DeliverStatus, EndpointState};
@@ -22,6 +22,7 @@ const READY: &str = "Ready";
 const DEGRADED: &str = "Degraded";
 const PAUSED: &str = "Paused";
 const CLUSTER_HIBERNATED: &str = "ClusterHibernated";
+const SETTINGS_RESTORED: &str = "SettingsRestored";
 const UNTIL_AWAKE: &str = "nothing is delivered until the RaftCluster wakes from its hibernation";
 /// Failing queues are reported once an operation has been pending for this time: single failures are normal.
 const FAILING_SECONDS: u64 = 30;
@@ -95,7 +96,6 @@ pub(super) fn status(
         oldest_pending_time: oldest.map(condition::whole_seconds).map(Time),
         waiting: figures.map(|figures| figures.waiting.into()),
         parked: figures.map(|figures| figures.parked.into()),
-        // An older CRD lacks these two fields, so a consumer that needs neither has neither.
         scheduled: figures.and_then(|figures| figures.scheduled.filter(|count| *count > 0)?.try_into().ok()),
         paused: figures.and_then(|figures| figures.paused.then_some(true)),
         conditions: condition::with_transition_times(conditions, &last.conditions, generation, now),
@@ -142,8 +142,17 @@ fn delivery(
         );
         return StatusConditionValue::unknown(DEGRADED, "NoStatus", message);
     };
+    let change = status.changed_settings.as_ref();
+    let changed = change.map_or_default(|change| excerpt(&change.names.join(", ")));
+    if change.is_some_and(|change| !change.restored) {
+        let message = format!(
+            "another client has changed {changed} of the consumer, and the pods fail to restore the spec: check the cluster's conditions, \
+             and the consumer's owner"
+        );
+        return StatusConditionValue::new(DEGRADED, true, "SettingsDiffer", message);
+    }
     let cause = status.last_failure.as_deref().map(excerpt);
-    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+    let cause = cause.map_or_default(|cause| format!(" ({cause})"));
     let has_work = figures.pending != Some(0);
     let has_failing_queues = figures.waiting > figures.postponed || figures.failing > 0;
     // The response that has postponed a queue also makes the endpoint count as failing.
@@ -181,6 +190,11 @@ fn delivery(
             "QueuesFailing",
             &format!("deliveries fail{cause}, and are retried"),
         )
+    } else if change.is_some() {
+        let message = format!(
+            "another client has changed {changed} of the consumer, and the pods have restored the spec: change the RaftConsumer instead"
+        );
+        StatusConditionValue::new(DEGRADED, false, SETTINGS_RESTORED, message)
     } else {
         StatusConditionValue::new(
             DEGRADED,
@@ -236,9 +250,13 @@ pub(super) fn events<'a>(
     };
     let recovered = with_status(status, DEGRADED, "False")
         .filter(|now| now.reason != PAUSED && with_status(last, DEGRADED, "True").is_some());
+    let undone = with_status(status, DEGRADED, "False").filter(|now| {
+        let before = with_status(last, DEGRADED, "False");
+        now.reason == SETTINGS_RESTORED && before.is_none_or(|before| before.message != now.message)
+    });
     [
         news(READY).map(|ready| (EventType::Normal, ready.reason.as_str(), ready.message.as_str())),
-        news(DEGRADED).map(|degraded| {
+        news(DEGRADED).or(undone).map(|degraded| {
             (
                 EventType::Warning,
                 degraded.reason.as_str(),

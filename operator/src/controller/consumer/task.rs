@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use kube::core::DynamicObject;
 use kube::{Resource as _, ResourceExt as _};
+use serde_json::json;
 use tokio::sync::Notify;
 
 use super::blocker::ConsumerStatusContext;
@@ -14,6 +15,7 @@ use super::plan::{APPLY, ConsumerReconcilePlan, plan};
 use super::{ConsumerController, raft_consumers, status};
 use crate::controller::apply::applier::ReconcileStepApplier;
 use crate::controller::apply::failures::ReconcileFailureTracker;
+use crate::controller::consumer_registry::RegisteredRaftConsumer;
 use crate::controller::observe::listener::NamespacedName;
 use crate::controller::observe::stored::{self, CustomResourceRejection};
 use crate::controller::observe::watches::CANNOT_WATCH;
@@ -26,7 +28,7 @@ use crate::controller::task::{BATCH_WINDOW, REQUEUE_AFTER_STEP};
 use crate::controller::view::memory::OomKill;
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::RaftConsumerStatus;
-use crate::resources::consumer::cluster_of;
+use crate::resources::consumer::{cluster_of, name_in_cluster, owner};
 
 /// Requeue delay while a blocker is new, or a CA is on its way to a pod.
 const REQUEUE_WHILE_WAITING: Duration = Duration::from_secs(2);
@@ -74,13 +76,13 @@ impl<'a> ConsumerReconciler<'a> {
             let _ = tokio::time::timeout(pause, wake.notified()).await;
             tokio::time::sleep(BATCH_WINDOW).await;
         }
-        controller.shared.running_consumers.remove(key);
+        controller.shared.consumer_registry.remove(key);
     }
 
     /// Returns the pause until the next reconciliation, unless a change wakes the task.
     async fn reconcile(&mut self, object: &DynamicObject) -> Duration {
         if object.metadata.deletion_timestamp.is_some() {
-            self.controller.shared.running_consumers.remove(self.key);
+            self.controller.shared.consumer_registry.remove(self.key);
             return REQUEUE_WHILE_SETTLED;
         }
         if self.generation != object.metadata.generation {
@@ -100,23 +102,23 @@ impl<'a> ConsumerReconciler<'a> {
         pause
     }
 
-    /// Tells the cluster's task whether a hibernation has to wait for workers. A pod on a dead Kubernetes node does not count.
-    fn register_pods(&self, consumer: &RaftConsumer, observed: &ObservedRaftConsumer) {
-        let registry = &self.controller.shared.running_consumers;
-        if observed
-            .workers
-            .iter()
-            .any(|worker| worker.pod.overdue_seconds == 0)
-        {
-            let (namespace, name) = cluster_of(consumer);
-            let cluster = NamespacedName {
+    /// Tells the cluster's task about the RaftConsumer. A hibernation does not wait for a pod on a dead Kubernetes node.
+    fn register(&self, consumer: &RaftConsumer, observed: &ObservedRaftConsumer) {
+        let (namespace, name) = cluster_of(consumer);
+        let mut workers = observed.workers.iter();
+        let registered = RegisteredRaftConsumer {
+            cluster: NamespacedName {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
-            };
-            registry.insert(self.key.clone(), cluster);
-        } else {
-            registry.remove(self.key);
-        }
+            },
+            name: name_in_cluster(consumer),
+            owner: owner(consumer),
+            has_pods: workers.any(|worker| worker.pod.overdue_seconds == 0),
+        };
+        self.controller
+            .shared
+            .consumer_registry
+            .insert(self.key.clone(), registered);
     }
 
     async fn report_oom_kills(&mut self, consumer: &RaftConsumer) {
@@ -149,7 +151,7 @@ impl<'a> ConsumerReconciler<'a> {
             return Ok((last.clone(), REQUEUE_AFTER_STEP));
         }
         let observed = self.observer.observe(self.controller, self.key, &consumer).await;
-        self.register_pods(&consumer, &observed);
+        self.register(&consumer, &observed);
         let plan = plan(&consumer, &observed, &self.controller.shared.default_images.node);
         let changed = self.apply_plan(&consumer, &plan, &observed).await;
         self.report_oom_kills(&consumer).await;
@@ -241,8 +243,7 @@ impl<'a> ConsumerReconciler<'a> {
             &resource,
             self.key,
             Some(self.applier.owner()),
-            &status,
-            &status.for_older_crds(),
+            json!(status),
         )
         .await;
         if !record_status_write(written, self.key, &mut self.failures, now) {

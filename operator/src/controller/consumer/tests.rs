@@ -2,14 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use raftlog_health::{
     DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState,
 };
 use serde_json::{Value, json};
 
 use super::blocker::ConsumerStatusContext;
-use super::observe::{ConsumerObserver, ObservedConsumerPod, ObservedRaftConsumer, ReferencedCluster, view};
+use super::observe::{
+    ConsumerObserver, ObservedConsumerPod, ObservedRaftConsumer, ReferencedCluster, complete_access, view,
+};
 use super::plan::{ConsumerReconcilePlan, plan};
 use super::status;
 use crate::controller::apply::failures::ReconcileFailureTracker;
@@ -47,7 +49,7 @@ impl RaftConsumerFixture {
     fn new(spec: &str) -> Self {
         let consumer = consumer(spec);
         let observed = ObservedRaftConsumer {
-            cluster: found("replicas: 3", json!({"featureLevel": 4}), Some("ca")),
+            cluster: found("replicas: 3", json!({}), Some("ca")),
             config_map: config_map(&consumer, &WorkerTransport::Tls("ca".into())).body,
             ..ObservedRaftConsumer::default()
         };
@@ -214,10 +216,48 @@ fn the_proposed_rule_is_limited_to_the_filter_if_the_cluster_accepts_that() {
         ("replicas: 3", "read]} to spec.access.rules"),
     ] {
         let mut world = RaftConsumerFixture::new("{subjects: [a], prefixes: [b/]}");
-        world.observed.cluster = found(spec, json!({"featureLevel": 4}), Some("ca"));
+        world.observed.cluster = found(spec, json!({}), Some("ca"));
         world.reject(DeliverProblemKind::Forbidden);
         let (_, degraded) = summary(&world.status(true));
         assert!(degraded.contains(part), "{degraded}");
+    }
+}
+
+#[test]
+fn a_worker_of_another_namespace_is_told_its_rule_and_to_keep_the_default_rule() {
+    for (spec, problem) in [
+        ("replicas: 3", DeliverProblemKind::Forbidden),
+        ("networkPolicy: {enabled: true}", DeliverProblemKind::Unreachable),
+    ] {
+        let mut cluster = cluster(spec);
+        complete_access(&mut cluster, true);
+        let mut world = RaftConsumerFixture::new("{}");
+        world.observed.cluster = ReferencedCluster::Found(Box::new(cluster), Some("ca".into()));
+        world.reject(problem);
+        let (_, degraded) = summary(&world.status(true));
+        for part in ["AccessDenied", "billing/worker", "{serviceAccount: shop/*}"] {
+            assert!(degraded.contains(part), "{degraded}");
+        }
+    }
+}
+
+#[test]
+fn workers_connect_without_tls_to_a_cluster_that_gets_no_certificates() {
+    let without_file = json!({"clusterId": "ab"});
+    for (spec, status, by_default) in [
+        ("access: {anonymous: [admin]}", json!({}), false),
+        ("replicas: 3", without_file, true),
+    ] {
+        let mut cluster = cluster(spec);
+        cluster.status = Some(serde_json::from_value(status).unwrap());
+        complete_access(&mut cluster, by_default);
+        let mut world = RaftConsumerFixture::new("{}");
+        world.observed.cluster = ReferencedCluster::Found(Box::new(cluster), None);
+        let plaintext = config_map(&world.consumer, &WorkerTransport::Plaintext);
+        assert_eq!(
+            world.plan().objects[0].body.as_ref().unwrap()["data"],
+            plaintext.body.unwrap()["data"]
+        );
     }
 }
 
@@ -226,7 +266,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
     const RULE: &str = "add {who: {serviceAccount: billing/worker}, may: [consume, read]} to spec.access.rules of RaftCluster shop/demo";
     const STALLS: &str = "Degraded Stalled";
     const WAITS: &str = "Degraded Reconciling";
-    let rows: [(ConsumerFixtureEdit, &str, &str); 14] = [
+    let rows: [(ConsumerFixtureEdit, &str, &str); 13] = [
         (
             |world| world.observed.cluster = ReferencedCluster::Missing,
             STALLS,
@@ -236,11 +276,6 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
             |world| world.observed.cluster = ReferencedCluster::Unwatched,
             STALLS,
             "add shop to watchNamespaces",
-        ),
-        (
-            |world| world.observed.cluster = found("replicas: 3", json!({"featureLevel": 3}), Some("ca")),
-            STALLS,
-            "consumers need 4",
         ),
         (|world| world.reject(DeliverProblemKind::Forbidden), STALLS, RULE),
         (
@@ -527,5 +562,27 @@ fn workers_stop_from_the_start_of_a_hibernation_until_there_is_a_leader() {
         let status = world.status(true);
         assert_eq!(summary(&status).0, "Ready", "{reason}");
         assert_eq!(status.conditions[0].reason == "ClusterHibernated", pods == 0);
+    }
+}
+
+#[test]
+fn a_setting_that_another_client_has_changed_causes_one_warning() {
+    for (restored, conditions, reason) in [
+        (true, "Ready", "SettingsRestored"),
+        (false, "Ready Degraded", "SettingsDiffer"),
+    ] {
+        let mut world = RaftConsumerFixture::new("{maxRate: 5/s}");
+        let before = world.status(true);
+        let names = vec!["max_rate".to_owned()];
+        world.worker_status().changed_settings =
+            Some(raftlog_health::DeliverSettingsChange { names, restored });
+        let after = world.status(true);
+        assert_eq!(summary(&after).0, conditions);
+        let events = status::events(&before, &after);
+        assert!(
+            matches!(events[..], [(kube::runtime::events::EventType::Warning, found, message)] if found == reason && message.contains("max_rate")),
+            "{events:?}"
+        );
+        assert!(status::events(&after, &after).is_empty());
     }
 }

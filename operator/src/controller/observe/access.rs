@@ -29,8 +29,6 @@ pub enum AccessRulesRolloutState {
     Unresponsive,
     /// The first response is awaited.
     Pending,
-    /// Its image does not report which rules it applies.
-    Unreported,
     /// Its node and its replicator apply them.
     Applied,
 }
@@ -102,7 +100,7 @@ impl AccessRulesRolloutCheck {
     }
 
     fn is_open(&self) -> bool {
-        self.response < AccessRulesRolloutState::Unreported
+        self.response != AccessRulesRolloutState::Applied
     }
 
     fn is_new(&self, now: Instant) -> bool {
@@ -131,9 +129,8 @@ async fn query_pod(ip: IpAddr, [of_node, of_replicator]: AccessFileHashes) -> Ac
 fn rules_state(status: Option<&Value>, wanted: &str) -> AccessRulesRolloutState {
     match status.map(|status| status.pointer("/security/access_sha256")) {
         None => AccessRulesRolloutState::Unresponsive,
-        Some(None) => AccessRulesRolloutState::Unreported,
         Some(Some(hash)) if hash == wanted => AccessRulesRolloutState::Applied,
-        Some(Some(_)) => AccessRulesRolloutState::NotApplied,
+        Some(_) => AccessRulesRolloutState::NotApplied,
     }
 }
 
@@ -155,7 +152,6 @@ mod tests {
                 json!({"access_sha256": null}),
                 AccessRulesRolloutState::NotApplied,
             ),
-            (json!({"access_rules": true}), AccessRulesRolloutState::Unreported),
         ] {
             assert_eq!(rules_state(Some(&json!({"security": security})), "new"), expected);
         }

@@ -22,7 +22,7 @@ pub enum PodDialTlsMode {
     /// By plaintext.
     #[default]
     Plaintext,
-    /// By TLS, and by plaintext if that fails: images of earlier versions know no TLS.
+    /// By TLS, and by plaintext if that fails: the mode in force may be changing, or unknown.
     TlsOrPlaintext(TlsClient),
     /// By TLS only.
     Tls(TlsClient),

@@ -9,6 +9,7 @@ pub mod listener;
 pub mod missing_pods;
 pub mod nodes;
 pub mod ownership;
+pub mod replicator_versions;
 pub mod spec_check;
 pub(super) mod status_page;
 pub mod stored;

@@ -21,8 +21,6 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// The first and the longest pause between two attempts to connect.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LONGEST: Duration = Duration::from_secs(5);
-/// A stream that is idle for this time is opened again: idle nodes of released versions do not report new certificates by themselves.
-const STREAM_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Nodes report changed indexes this often.
 const INDEXES_EVERY_MILLISECONDS: u64 = 1_000;
 /// A change is reported when a member has not responded to the leader for this time.
@@ -164,7 +162,7 @@ async fn read_stream(
     };
     let mut responded = false;
     let mut statuses = response.into_inner();
-    while let Ok(Ok(Some(response))) = tokio::time::timeout(STREAM_IDLE_TIMEOUT, statuses.message()).await {
+    while let Ok(Some(response)) = statuses.message().await {
         let Some(status) = response.status else {
             continue;
         };

@@ -80,10 +80,9 @@ fn validate_replicator(spec: &ReplicatorSpec) -> anyhow::Result<()> {
         executor.exec.is_some(),
         executor.state_machine.is_some(),
     ];
-    // An older CRD may have pruned the only one: see `plan::fields::restore_executor`.
-    if named.into_iter().filter(|named| *named).count() > 1 {
+    if spec.executor.is_some() && named.into_iter().filter(|named| *named).count() != 1 {
         bail!(
-            "spec.replicator.executor must name exactly one of log, none, http, exec and stateMachine: remove the others"
+            "spec.replicator.executor must name exactly one of log, none, http, exec and stateMachine: name one, and remove any others"
         );
     }
     if executor.state_machine.is_some() && spec.execute_on == ExecutingReplicatorsSpec::Leader {
@@ -95,7 +94,7 @@ fn validate_replicator(spec: &ReplicatorSpec) -> anyhow::Result<()> {
         bytes,
         ..
     } = &spec.retention;
-    if spec.retention.keeps_all() && (operations.is_some() || age.is_some() || bytes.is_some()) {
+    if spec.retention.retains_all() && (operations.is_some() || age.is_some() || bytes.is_some()) {
         bail!(
             "spec.replicator.retention.all cannot be combined with a limit: remove operations, age and bytes"
         );
@@ -134,6 +133,7 @@ mod tests {
             ),
             ("archive: {url: 's3://bbb/../x'}", "spec.archive.url"),
             ("replicator: {executor: {none: {}}}", ""),
+            ("replicator: {executor: {}}", "exactly one"),
             ("replicator: {executor: {log: {}, none: {}}}", "exactly one"),
             (
                 "replicator: {executor: {log: {}, http: {url: 'http://a'}}}",
@@ -152,8 +152,7 @@ mod tests {
         ] {
             let error = validate(&cluster(spec))
                 .err()
-                .map(|error| format!("{error:#}"))
-                .unwrap_or_default();
+                .map_or_default(|error| format!("{error:#}"));
             assert!(
                 error.contains(part) && error.is_empty() == part.is_empty(),
                 "{spec}: {error}"

@@ -1,5 +1,5 @@
 //! Stops a RaftCluster whose volumes are a copy of another's, as after a restore into another namespace. Its members have the IDs and keys
-//! of the original's members. Newer nodes reject such data by themselves, but those of version 0.3.0 do not.
+//! of the original's members. Its nodes reject such data, and the operator says why and what to do.
 //!
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 

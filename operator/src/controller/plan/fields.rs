@@ -6,108 +6,27 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
 use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 use serde_json::{Value, json};
 
 use super::{ClusterReconcilePlan, DesiredRaftCluster, ReconcilePlanProblem, labels};
 use crate::controller::view::ObservedRaftCluster;
-use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
-use crate::crd::executor::{ExecutorSpec, NoopExecutorSpec};
 use crate::crd::prunable::PRUNABLE;
+use crate::resources::feature_levels::has_released_defaults;
 use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
-use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
-use crate::resources::tls::has_files_of_spec;
+use crate::resources::record::BootstrapRestoreState;
 
 /// Reason: fields of the spec have disappeared.
 pub const FIELDS_LOST: &str = "FieldsLost";
-/// The field that makes a cluster keep every operation.
-pub const RETAIN_ALL: &str = "replicator.retention.all";
+/// The field of `--retain-all`, as stored records name it.
+const RETAIN_ALL: &str = "replicator.retention.all";
 const RETENTION: &str = "replicator.retention";
-const EXECUTOR_NONE: &str = "replicator.executor.none";
-const ERASE: &str = "bootstrap.archive.erase";
-const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
-const IGNORE_EXPIRY: &str = "bootstrap.archive.ignoreExpiry";
-/// The fields that count only until the restore is over, and have no effect afterwards.
-const RESTORE_FIELDS: [&str; 3] = [ERASE, IGNORE_ERASURES, IGNORE_EXPIRY];
-/// The fields that are never recorded, so that their loss only stops expiry or wakes the cluster. Released operators halt at every recorded
-/// field that they miss, which would leave pods stopped, or deleting operations by rules that nobody can see or change.
-const UNRECORDED: [&str; 2] = ["expire", "hibernate"];
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-
-/// The flags of the replicator that show a field of an earlier spec.
-const FLAGS: [(&str, &str); 5] = [
-    ("--retain-all", RETAIN_ALL),
-    ("--http-ca=", "replicator.executor.http.caConfigMapName"),
-    ("--http-headers=", "replicator.executor.http.headersSecretName"),
-    (
-        "--http-signing-secret-file=",
-        "replicator.executor.http.signingSecretName",
-    ),
-    ("--http-token-file=", "replicator.executor.http.tokenSecretName"),
-];
-
-/// The record of a cluster that only released operators have managed, as far as its objects show the fields.
-pub fn infer_legacy_record(
-    set: &Value,
-    good_template: Option<&Value>,
-    access_file: Option<&Value>,
-    has_archiver: bool,
-) -> SpecFieldPresenceRecord {
-    let origin = PodTemplateOrigin::of(set);
-    // An older operator rewrites the template first. The last template that worked stays until it has restarted all pods.
-    let earlier = good_template.filter(|_| origin.by_operator);
-    let templates = || set.pointer("/spec/template").into_iter().chain(earlier);
-    let arguments: Vec<&str> = templates()
-        .filter_map(|template| template.pointer("/spec/containers")?.as_array())
-        .flatten()
-        .filter(|container| container["name"] == "replicator")
-        .filter_map(|container| container["args"].as_array())
-        .flatten()
-        .filter_map(Value::as_str)
-        .collect();
-    let has_flag = |flag: &str| arguments.iter().any(|argument| argument.starts_with(flag));
-    let of_flags = FLAGS.iter().filter(|(flag, _)| has_flag(flag));
-    // A spec without `tls` has the mode allow, and the mode require alone restricts access.
-    let clients_are = |mode: &str| access_file.is_some_and(|file| file["clients"] == mode);
-    let has_tls = clients_are("off") || clients_are("require") || templates().any(has_files_of_spec);
-    let is_restricted = access_file.is_some_and(|file| file.get("anonymous").is_some());
-    let others = [
-        has_tls.then_some("tls"),
-        (is_restricted && !clients_are("require")).then_some("access"),
-        has_archiver.then_some("archive"),
-    ];
-    let fields = of_flags
-        .map(|(_, field)| *field)
-        .chain(others.into_iter().flatten());
-    SpecFieldPresenceRecord {
-        generation: origin.generation.unwrap_or_default(),
-        present: fields.map(|field| (field.to_owned(), String::new())).collect(),
-        retains_all: has_flag("--retain-all").then_some(true),
-        ..SpecFieldPresenceRecord::default()
-    }
-}
-
-/// Repairs an `executor` that is empty. Every CRD rejects an empty one, so its content was pruned. If that was `none`, it is put back,
-/// because `none` has no settings that could be lost. For any other executor this fails: a guess could count operations as executed that
-/// were to be delivered.
-pub fn restore_executor(cluster: &mut RaftCluster, last: &SpecFieldPresenceRecord) -> anyhow::Result<()> {
-    let executor = cluster.spec.replicator.executor.as_mut();
-    if let Some(executor) = executor.filter(|executor| **executor == ExecutorSpec::default()) {
-        ensure!(
-            last.present.contains_key(EXECUTOR_NONE),
-            "spec.replicator.executor must name exactly one executor, but is empty, as happens when a rollback installs an older CRD: \
-             install the CRD of this operator, and apply your manifest again"
-        );
-        executor.none = Some(NoopExecutorSpec {});
-    }
-    Ok(())
-}
 
 /// The fields that a user has removed from the spec since `last`, provided that the CRD has them now, which the caller checks. `is_witness`
 /// says whether this process has followed the spec since `last`. If it has not, an older CRD may have come and gone, and only a single edit
@@ -132,8 +51,7 @@ pub fn next(
     let spec = json!(cluster.spec);
     let is_restore_due =
         matches!(observed.record.restore, None | Some(BootstrapRestoreState::Due)) && !observed.is_formed();
-    let counts =
-        |field: &str| !UNRECORDED.contains(&field) && (!RESTORE_FIELDS.contains(&field) || is_restore_due);
+    let counts = |field: &str| !is_for_restore(field) || is_restore_due;
     let present = PRUNABLE
         .iter()
         .map(String::as_str)
@@ -141,11 +59,10 @@ pub fn next(
     let known = last.present.keys().filter(|field| !removed.contains(*field));
     // A restore happens when the cluster is created. If its field was pruned then, the operator has never seen it, and only the manifest
     // that was applied shows it.
-    let sent = RESTORE_FIELDS
-        .into_iter()
-        .filter(|field| was_applied(field, cluster));
-    let sent: Vec<String> = sent.map(str::to_owned).collect();
-    let lost = known.chain(&last.lost).chain(&sent);
+    let sent = PRUNABLE
+        .iter()
+        .filter(|field| is_for_restore(field) && was_applied(field, cluster));
+    let lost = known.chain(&last.lost).chain(sent);
     let lost = lost.filter(|field| is_missing(field, &spec) && counts(field));
     let mut record = SpecFieldPresenceRecord {
         generation: generation(cluster),
@@ -155,9 +72,7 @@ pub fn next(
         lost: lost.cloned().collect(),
         lost_at: last.lost_at,
         retains_all: retains_all(last.retains_all, cluster, observed),
-        restored: complete_restore_report(observed)
-            .or(last.restored.as_ref())
-            .cloned(),
+        restored: last.restored.clone(),
     };
     if !record.lost.is_subset(&last.lost) {
         record.lost_at = record.generation;
@@ -168,35 +83,32 @@ pub fn next(
     record
 }
 
-/// The report of the restore, unless an older version has left out what it erased.
-fn complete_restore_report(observed: &ObservedRaftCluster) -> Option<&BootstrapRestoreReport> {
-    match &observed.record.restore {
-        Some(BootstrapRestoreState::Done(restored)) if !restored.owner.is_empty() => Some(restored),
-        _ => None,
-    }
+/// Whether the field counts only until the restore is over, and has no effect afterwards.
+fn is_for_restore(field: &str) -> bool {
+    field.starts_with("bootstrap.")
 }
 
-/// Whether the cluster keeps every operation; `None` if it never did. Once it does, only `all: false` or a limit in the spec ends that.
-/// Without a `last` value the nodes' reports decide, because nodes remember the setting too, for example on the volumes of an earlier
-/// RaftCluster.
+/// Whether the pods get `--retain-all`; `None` if they never did. Once they do, only a cap in the spec ends that. Without a `last` value,
+/// nodes of 0.5.0 decide: they may remember the flag from an earlier RaftCluster, and a new member would drop operations without it.
 fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &ObservedRaftCluster) -> Option<bool> {
     let retention = &cluster.spec.replicator.retention;
-    if retention.keeps_all() {
+    if retention.retains_all() {
         return Some(true);
     }
     let mut variables = cluster.spec.env.iter();
     let is_by_variable = variables.any(|variable| RETAIN_ALL_VARIABLES.contains(&variable.name.as_str()));
     let mut nodes = observed.statuses();
-    let is_remembered = !is_by_variable && nodes.any(|status| status.retain_all);
+    let is_remembered = !is_by_variable
+        && nodes.any(|status| status.retain_all && has_released_defaults(status.feature_level_max));
     let last = last.or(is_remembered.then_some(true))?;
-    Some(last && !retention.drops())
+    Some(last && !retention.has_cap())
 }
 
-/// If the spec has no `retention`, fills in the recorded value of `retention.all`.
+/// Fills in `retention.all` if the record has it. A cap is never filled in: it ends when it is removed from the spec.
 pub fn complete(cluster: &mut RaftCluster, record: &SpecFieldPresenceRecord) {
     let retention = &mut cluster.spec.replicator.retention;
-    if !retention.keeps_all() && !retention.drops() {
-        retention.all = record.retains_all;
+    if record.retains_all == Some(true) {
+        retention.all = Some(true);
     }
 }
 
@@ -264,10 +176,10 @@ fn is_missing(field: &str, spec: &Value) -> bool {
     has_executor && value(field, spec).is_none()
 }
 
-/// The digest of the spec without the field. A spec leaves out a `retention` that is empty.
+/// The digest of the spec without the field.
 fn digest_without(spec: &Value, field: &str) -> String {
     let mut spec = spec.clone();
-    let mut names = if field == RETAIN_ALL { RETENTION } else { field }.split('.');
+    let mut names = field.split('.');
     let name = names.next_back().unwrap_or_default();
     let parent = names.try_fold(&mut spec, |parent, name| parent.get_mut(name));
     if let Some(parent) = parent.and_then(Value::as_object_mut) {

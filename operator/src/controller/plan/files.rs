@@ -1,4 +1,4 @@
-//! Makes kubelets fetch changed certificates and access rules at once.
+//! Makes kubelets fetch changed certificates, access rules and rules of expiry at once.
 
 use super::step::ReconcileStep;
 use crate::controller::view::ObservedRaftCluster;

@@ -12,9 +12,9 @@ use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::claim::ObservedVolumeClaim;
 use crate::quantity::{self, bytes};
 
-/// A volume is expanded once this percentage of it is used. An event store may reject submissions from 75 percent on, as it keeps up to a
+/// A volume is expanded once this percentage of it is used. A node may reject submissions from 75 percent on, as it keeps up to a
 /// quarter of a volume free.
-const GROW_PERCENT: u8 = 70;
+pub const GROW_PERCENT: u8 = 70;
 /// A step is large, because clouds allow only a few changes of a volume in a day.
 const GROWTH_FACTOR: u128 = 2;
 /// A file system of this many times the size of its volume is shared with others, as with a directory of the host.

@@ -9,6 +9,7 @@ use raftlog_proto::v1::{
     ChangeMembershipRequest, Member, MembershipChange, NodeStatus, membership_change::Change,
 };
 
+use super::promotion::{self, LearnerPromotion};
 use super::step::ReconcileStep;
 use super::{DesiredRaftCluster, ReconcilePlanProblem, ReconcileRuleDecision};
 use crate::controller::view::ObservedRaftCluster;
@@ -75,7 +76,7 @@ pub(super) fn change(
     membership
         .remove_lost_learner()
         .or_else(|| membership.add_learner())
-        .or_else(|| membership.promote())
+        .or_else(|| membership.promote(desired))
         .or_else(|| membership.shrink(desired))
         .or_else(|| membership.restart_removed_member())
         .or_else(|| membership.wait_for_learners())
@@ -186,8 +187,8 @@ impl MembershipPlanner<'_> {
         let Some((node, pod, status)) = new else {
             return ReconcileRuleDecision::Pass;
         };
-        let level = self.leader.feature_level.max(1);
-        if !(status.feature_level_min.max(1)..=status.feature_level_max.max(1)).contains(&level) {
+        let level = self.leader.feature_level;
+        if !(status.feature_level_min..=status.feature_level_max).contains(&level) {
             return ReconcileRuleDecision::Wait(format!(
                 "waits until pod {} has an image that supports the cluster's feature level {level}",
                 pod.name
@@ -206,7 +207,7 @@ impl MembershipPlanner<'_> {
 
     /// Learners that have caught up become voters. A learner that replaces a member with a lost volume does so at once; others are
     /// promoted together, so that the number of voters is never even.
-    fn promote(&self) -> ReconcileRuleDecision {
+    fn promote(&self, desired: &DesiredRaftCluster<'_>) -> ReconcileRuleDecision {
         let lost: Vec<&Member> = self.raft.voters().filter(|member| self.is_lost(member)).collect();
         let ready: Vec<&Member> = self
             .learners()
@@ -218,28 +219,41 @@ impl MembershipPlanner<'_> {
                 "node {}: member {:016x} replaces {:016x}, whose volume was lost",
                 new.node, new.member_id, old.member_id
             );
-            return self.change(
-                vec![Change::Promote(new.member_id), Change::Remove(old.member_id)],
-                why,
-            );
+            return self.make_voters(&[new], Some(old), desired, why);
         }
         let missing = (1..=self.replicas).filter(|node| self.raft.voter_of(*node).is_none());
         let all_ready = missing
-            .map(|node| ready.iter().find(|member| member.node == node))
+            .map(|node| ready.iter().copied().find(|member| member.node == node))
             .collect::<Option<Vec<_>>>();
         match all_ready {
             Some(new) if !new.is_empty() => {
                 let nodes: Vec<String> = new.iter().map(|member| member.node.to_string()).collect();
                 let why = format!("nodes {} have caught up and vote", nodes.join(", "));
-                self.change(
-                    new.iter()
-                        .map(|member| Change::Promote(member.member_id))
-                        .collect(),
-                    why,
-                )
+                self.make_voters(&new, None, desired, why)
             }
             _ => ReconcileRuleDecision::Pass,
         }
+    }
+
+    /// Promotes these learners, and removes the member that they replace.
+    fn make_voters(
+        &self,
+        learners: &[&Member],
+        replaced: Option<&Member>,
+        desired: &DesiredRaftCluster<'_>,
+        why: String,
+    ) -> ReconcileRuleDecision {
+        let promotion = promotion::choose(learners, desired, self.observed, self.raft);
+        if promotion == LearnerPromotion::AfterRollout {
+            return ReconcileRuleDecision::Pass;
+        }
+        let promoted = learners.iter().map(|member| Change::Promote(member.member_id));
+        let removed = replaced.map(|member| Change::Remove(member.member_id));
+        let mut decision = self.change(promoted.chain(removed).collect(), why);
+        if let ReconcileRuleDecision::Do(ReconcileStep::ChangeMembership { request, .. }) = &mut decision {
+            request.force = promotion == LearnerPromotion::Forced;
+        }
+        decision
     }
 
     /// Surplus members leave together, after the leader among them has transferred leadership.

@@ -1,5 +1,6 @@
 //! Decides on the next step: a pure function of the wanted and the observed state. Each file is one rule.
 
+pub mod access;
 pub mod claim_template;
 mod claims;
 mod copy;
@@ -14,11 +15,13 @@ pub mod images;
 mod labels;
 pub mod lost_volumes;
 mod members;
+mod promotion;
 mod quorum;
 mod reachable;
 pub mod requests;
 mod restart;
 mod restore;
+pub mod served_level;
 mod size;
 pub mod step;
 mod template;
@@ -105,9 +108,13 @@ impl DesiredRaftCluster<'_> {
         resources::bootstrap::origin(self.cluster).is_some()
     }
 
-    /// Whether the cluster has to keep every operation.
-    pub fn retains_all(&self) -> bool {
-        self.cluster.spec.replicator.retention.keeps_all()
+    /// Whether the cluster has to keep every operation. Without a cap in the spec, it does unless all nodes say otherwise: they may have
+    /// a cap in `spec.env`, or images that drop operations by default.
+    pub fn keeps_history(&self, observed: &ObservedRaftCluster) -> bool {
+        let retention = &self.cluster.spec.replicator.retention;
+        let mut nodes = observed.statuses().peekable();
+        let all_drop = nodes.peek().is_some() && nodes.all(|status| !status.retain_all);
+        retention.retains_all() || !(retention.has_cap() || all_drop)
     }
 
     /// The first operation that the cluster has to keep, and would lose with the volumes of these nodes.
@@ -119,7 +126,7 @@ impl DesiredRaftCluster<'_> {
     ) -> Option<u64> {
         observed
             .history_only_on(raft, nodes)
-            .filter(|_| self.retains_all() || observed.copies(raft).has_moved())
+            .filter(|_| self.keeps_history(observed) || observed.copies(raft).has_moved())
     }
 
     /// Whether the spec with these pinned settings gives a template that is in use. That is the template of the StatefulSet, or of its pods
@@ -249,24 +256,16 @@ fn converge(
             .or_else(|| quorum::lost(observed, &raft))
             .or_else(|| terminating::problem(&held, observed, &raft))
             .or(chosen.problem)
+            .or_else(|| served_level::problem(observed, &raft))
             .or_else(|| images::too_old(desired, observed, &feature_levels))
-            .or_else(|| members::removed_member_problem(desired, observed, &raft)),
+            .or_else(|| members::removed_member_problem(desired, observed, &raft))
+            .or_else(|| access::problem(observed)),
         ..ClusterReconcilePlan::default()
     };
     let fields = observed.fields.iter();
     plan.objects
         .extend(fields.map(|fields| fields.resource(desired.cluster)));
-    plan.housekeeping.extend(claims::claims(desired, observed, &raft));
-    plan.housekeeping.extend(requests::annotations(desired, observed));
-    let is_claim_missing = requests::node_without_claim(desired, observed).is_some();
-    let resizes = requests::changes(desired, observed, &raft);
-    if is_claim_missing {
-        plan.postponed = resizes;
-    } else {
-        plan.housekeeping.extend(resizes);
-    }
-    plan.housekeeping.extend(copy::annotate_claims(desired, observed));
-    plan.housekeeping.extend(files::refresh(observed));
+    add_housekeeping(&mut plan, desired, observed, &raft);
     let mut record = OperatorClusterRecord {
         restore: restore::state(desired, observed),
         default_images: desired.default_images(observed),
@@ -279,6 +278,8 @@ fn converge(
         pod_defaults: Some(observed.pod_defaults()),
         feature_levels,
         peer_tls: tls::next_mode(desired, observed, &raft),
+        certificate_expires: tls::reported_expiry(desired, observed),
+        access_default: observed.access_default,
         is_restored: observed.record.is_restored
             || (desired.begins_with_an_archive() && (observed.is_formed() || observed.has_kept_data())),
         has_class_changed: claim_template::has_class_changed(desired, observed),
@@ -297,10 +298,16 @@ fn converge(
     };
     // Nodes follow the recorded mode: a restarted operator has to know which mode they may have.
     let mode = observed.record.peer_tls.or(record.peer_tls);
-    plan.objects.extend(tls::objects(desired, observed, mode));
+    // These come before all pods, also those of Deployments: the kubelet may take a minute to fill an optional volume later.
+    plan.objects.splice(0..0, tls::objects(desired, observed, mode));
     plan.objects.push(record.resource(desired.cluster));
-    if let Some(awaited) = tls::pod_creation_blocker(desired, observed) {
-        plan.waiting_for = Some(awaited);
+    let lacks_files = tls::pod_creation_blocker(desired, observed);
+    if lacks_files.is_some() {
+        plan.objects
+            .retain(|object| object.kind != resources::KubeObjectKind::Deployment);
+    }
+    plan.waiting_for = access::pod_creation_blocker(observed).or(lacks_files);
+    if plan.waiting_for.is_some() {
         return plan;
     }
     let set_with = |claims: &ClaimTemplate| {
@@ -327,7 +334,7 @@ fn converge(
         .as_ref()
         .is_some_and(|set| set.revision == plan.revision);
     let undecided = data_problem.is_some() && raft.leader.is_none();
-    let restarts = Some(plan.revision.as_deref()).filter(|_| applied && !chosen.is_paused && !undecided);
+    let restarts = (applied && !chosen.is_paused && !undecided).then_some(plan.revision.as_deref());
     let without_vote = restarts.map_or(ReconcileRuleDecision::Pass, |revision| {
         restart::restart_non_voters(revision, &held, observed, &raft)
     });
@@ -357,6 +364,26 @@ fn converge(
         ReconcileRuleDecision::Pass => {}
     }
     plan
+}
+
+/// Adds the steps for PVCs and for the files of pods.
+fn add_housekeeping(
+    plan: &mut ClusterReconcilePlan,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) {
+    plan.housekeeping.extend(claims::claims(desired, observed, raft));
+    plan.housekeeping.extend(requests::annotations(desired, observed));
+    let is_claim_missing = requests::node_without_claim(desired, observed).is_some();
+    let resizes = requests::changes(desired, observed, raft);
+    if is_claim_missing {
+        plan.postponed = resizes;
+    } else {
+        plan.housekeeping.extend(resizes);
+    }
+    plan.housekeeping.extend(copy::annotate_claims(desired, observed));
+    plan.housekeeping.extend(files::refresh(observed));
 }
 
 /// The `kubectl rollout restart` that the operator ignores, because it dates from before the operator applied such requests. It is the one

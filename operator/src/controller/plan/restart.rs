@@ -109,6 +109,13 @@ pub(super) fn next(
             )),
         };
     }
+    // The new template may make room, without which such a member never catches up.
+    if let Some((_, full)) = outdated()
+        .rev()
+        .find(|(node, pod)| is_full_and_spare(*node, pod, raft))
+    {
+        return delete(full, &format!("{}, and its disk is full", cause(full, observed)));
+    }
     if let Some(condition) = missing_condition(observed, raft) {
         return ReconcileRuleDecision::Wait(format!(
             "waits with the restart of {} until {condition}",
@@ -138,6 +145,14 @@ pub(super) fn next(
     } else {
         evict(pod, desired, observed)
     }
+}
+
+/// Whether the pod's voter has fallen behind with a full disk, and the others have a quorum without it.
+fn is_full_and_spare(node: u32, pod: &ObservedKubePod, raft: &RaftStatusView<'_>) -> bool {
+    pod.node.as_ref().is_some_and(|status| status.disk_full)
+        && raft.voter_of(node).is_some_and(|voter| {
+            !raft.is_caught_up(voter.member_id) && raft.keeps_quorum_without(voter.member_id)
+        })
 }
 
 fn outdated<'a>(

@@ -1,16 +1,17 @@
 //! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for the rollout lock. An earlier
 //! template is used only if its images support the cluster's feature level.
 
-use raftlog_health::{RaftStatusView, history};
+use raftlog_health::{RaftStatusView, SERVED_LEVEL_MIN, history};
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
-use super::{DesiredRaftCluster, ReconcilePlanProblem, tls};
+use super::{DesiredRaftCluster, ReconcilePlanProblem, served_level, tls};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::ObservedKubePod;
 use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::ClusterImages;
+use crate::resources::executor::template_after_failure;
 use crate::resources::feature_levels::KnownFeatureLevels;
 use crate::resources::meta::digest;
 use crate::resources::pod::{self, revision};
@@ -20,6 +21,8 @@ use crate::resources::record::{self, FailedRollout};
 pub(super) const STUCK_SECONDS: i64 = 30;
 /// The rollout stops if a running pod is not ready within this time.
 const UNREADY_SECONDS: i64 = 600;
+/// The kubelet sees within this time that a node has become ready.
+const PROBE_SECONDS: u64 = 30;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ChosenPodTemplate {
@@ -57,7 +60,7 @@ pub(super) fn choose(
 ) -> ChosenPodTemplate {
     let recorded = &observed.record;
     let set = observed.stateful_set.as_ref();
-    let last = set.map(|set| set.origin.clone()).unwrap_or_default();
+    let last = set.map_or_default(|set| set.origin.clone());
     let origin = PodTemplateOrigin {
         generation: desired.cluster.metadata.generation,
         spec_digest: Some(spec_digest(&desired.cluster.spec)),
@@ -114,7 +117,7 @@ pub(super) fn choose(
             ),
         });
         chosen.failed = Some(failed);
-        chosen.template = good.clone();
+        chosen.template = template_after_failure(good, &wanted);
         return chosen;
     }
     let rolls = set.is_some_and(|set| set.revision.as_deref() == revision(&wanted));
@@ -210,7 +213,18 @@ fn stuck<'a>(
             (None, None) if pod.started && pod.unready_seconds >= UNREADY_SECONDS => {
                 Some((pod, "its node does not respond".to_owned()))
             }
+            (None, Some(status)) if served_level::awaits_raise(status, observed, raft) => {
+                let endangered = served_level::pod_endangered_by(status, observed)?;
+                let why = format!(
+                    "it needs feature level {SERVED_LEVEL_MIN}, which the image of pod {} lacks, so upgrade to version 0.5.0 and raise the \
+                     level first",
+                    endangered.name
+                );
+                Some((pod, why))
+            }
             (None, Some(status)) if copies_log(status, raft) || history::is_copying(status) => None,
+            // After a long wait for one of the above, the kubelet needs a moment to see that the node is ready.
+            (None, Some(_)) if pod.node_ready_seconds.is_some_and(|ready| ready < PROBE_SECONDS) => None,
             (None, Some(status)) if raft.leader.is_some() && pod.unready_seconds >= UNREADY_SECONDS => {
                 let why = if pod.waits_for_state_machine_only() {
                     "its container state-machine is not ready".to_owned()

@@ -8,7 +8,8 @@ use crate::ca::mode;
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::tls::{members, needs_certificates, target_mode};
 use crate::resources::bootstrap::RestoreContainerStage;
-use crate::resources::pod::{self, PinnedPodSettings, revision};
+use crate::resources::feature_levels::{MemberContainerKind, has_released_defaults};
+use crate::resources::pod::{self, PinnedPodSettings, ReplicatorDefaults, revision};
 use crate::resources::tls::has_certificates;
 use crate::resources::{DesiredKubeObject, tls};
 
@@ -27,9 +28,50 @@ pub(super) fn pinned_settings(
 }
 
 /// The fields of [`PinnedPodSettings`] that the pods of a released operator may lack.
+#[derive(Clone, Copy)]
 struct VersionDependentPodSettings {
     http_api: bool,
     ends_retain_all: bool,
+    replicator: ReplicatorDefaults,
+}
+
+/// The settings that pods with the wanted images may keep until they restart anyway, and the settings that they get then.
+///
+/// Images of 0.5.0 get the template of its operator, so that neither an upgrade nor a rollback of the operator restarts them. Later images
+/// never keep that template, because they would print every event.
+fn version_dependent_settings(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> (Vec<VersionDependentPodSettings>, VersionDependentPodSettings) {
+    let retention = &desired.cluster.spec.replicator.retention;
+    let current = VersionDependentPodSettings {
+        http_api: true,
+        ends_retain_all: retention.has_cap(),
+        replicator: ReplicatorDefaults::Current,
+    };
+    let recorded = observed.fields.as_ref().and_then(|fields| fields.retains_all);
+    // The operator of 0.5.0 goes on ending --retain-all after the cap was removed from the spec.
+    let released = VersionDependentPodSettings {
+        ends_retain_all: retention.has_cap() || recorded == Some(false),
+        replicator: ReplicatorDefaults::Released,
+        ..current
+    };
+    // It keeps the pods of earlier operators, unless they have to forget --retain-all.
+    let earlier = [false, true].map(|http_api| VersionDependentPodSettings {
+        http_api,
+        ends_retain_all: recorded == Some(false),
+        ..released
+    });
+    let all = [&earlier[..], &[released, current]].concat();
+    let image = desired.images(observed).node;
+    let level = observed.feature_levels().of(MemberContainerKind::Node, &image);
+    match level.map(has_released_defaults) {
+        // They would ignore the file with the rules of expiry.
+        Some(true) if !desired.cluster.spec.expire.is_empty() => (earlier.to_vec(), released),
+        Some(true) => (all, released),
+        Some(false) => (Vec::new(), current),
+        None => (all, current),
+    }
 }
 
 /// The properties of the template in use, or else of the last that worked, or else those of a new cluster.
@@ -39,6 +81,7 @@ fn current_settings(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftClu
     let with = |VersionDependentPodSettings {
                     http_api,
                     ends_retain_all,
+                    replicator,
                 }| {
         let mut kept = PinnedPodSettings {
             defaults: observed.pod_defaults(),
@@ -48,29 +91,17 @@ fn current_settings(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftClu
             restore: RestoreContainerStage::Finished,
             http_api,
             ends_retain_all,
+            replicator,
         };
         kept.restore = restore::stage(desired, observed, kept);
         kept
     };
-    // The pods of a released operator get newer settings when they restart anyway, or when they have to forget --retain-all.
-    let has_retained = observed
-        .fields
-        .as_ref()
-        .is_some_and(|fields| fields.retains_all.is_some());
-    let released = [false, true].map(|http_api| VersionDependentPodSettings {
-        http_api,
-        ends_retain_all: has_retained,
-    });
-    released
+    let (may_stay, after_restart) = version_dependent_settings(desired, observed);
+    may_stay
         .into_iter()
         .map(with)
-        .find(|released| desired.is_in_use(observed, *released))
-        .unwrap_or_else(|| {
-            with(VersionDependentPodSettings {
-                http_api: true,
-                ends_retain_all: true,
-            })
-        })
+        .find(|kept| desired.is_in_use(observed, *kept))
+        .unwrap_or_else(|| with(after_restart))
 }
 
 fn is_ready(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> bool {
@@ -107,6 +138,17 @@ pub fn uses_secrets(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftClu
     };
     has_tls(desired, observed)
         && (desired.certificates_by_default || needs_certificates(cluster) || mode() != Some(TlsMode::Off))
+}
+
+/// When the first certificate expires that pods have last reported, if the spec provides one.
+pub(super) fn reported_expiry(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> Option<i64> {
+    let tls = desired.cluster.spec.tls.as_ref()?;
+    let reported = observed.pods.values().filter_map(|pod| pod.tls.as_ref()?.expires);
+    let last = reported.min().or(observed.record.certificate_expires);
+    last.filter(|_| !tls.secret_name.is_empty())
 }
 
 /// The next mode; `None` while the mode in force is unknown.
@@ -163,7 +205,7 @@ pub(super) fn objects(
         })
         .collect();
     let mode = mode.filter(|_| has_tls(desired, observed));
-    objects.extend(mode.map(|mode| tls::access(cluster, mode, observed.feature_levels().level)));
+    objects.extend(mode.map(|mode| tls::access(cluster, mode)));
     objects
 }
 

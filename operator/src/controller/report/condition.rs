@@ -1,7 +1,7 @@
 //! The conditions of a RaftCluster: their types, and when each changed last.
 
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
 
 use crate::controller::observe::watches::CANNOT_WATCH;
 pub use crate::crd::status::STATE_DIVERGED;

@@ -93,7 +93,7 @@ impl Drop for StatusConditionMetricGuard {
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
+    use k8s_openapi::jiff::Timestamp;
     use prometheus_client::registry::Registry;
     use raftlog_telemetry::exposition::{MetricsFormat, encode};
 

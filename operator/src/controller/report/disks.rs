@@ -1,9 +1,12 @@
-//! Reports volumes that are filling. A volume is reported from 80 percent on, and again only after it has fallen below 75 percent.
+//! Reports volumes that are filling. A volume is reported while its node says so, which one of 0.5.0 never does. It is also reported
+//! from 80 percent on, and again only after it has fallen below 75 percent.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raftlog_health::member;
 
+use super::condition::VOLUME_NEARLY_FULL;
 use crate::controller::view::pod::ObservedKubePod;
 use crate::crd::status::{DiskStatus, MemberStatus, RaftClusterStatus};
 
@@ -11,6 +14,22 @@ use crate::crd::status::{DiskStatus, MemberStatus, RaftClusterStatus};
 const FILLING_PERCENT: i64 = 80;
 /// A filling volume has enough free space again below this use.
 const RECOVERED_PERCENT: i64 = 75;
+
+/// The time that is left is reported as the next of these, so that a message seldom changes when the estimate does.
+const TIMES_LEFT: [(Duration, &str); 9] = [
+    (Duration::from_mins(10), "10 minutes"),
+    (Duration::from_hours(1), "an hour"),
+    (Duration::from_hours(3), "3 hours"),
+    (Duration::from_hours(6), "6 hours"),
+    (Duration::from_hours(12), "12 hours"),
+    (Duration::from_hours(24), "a day"),
+    (Duration::from_hours(2 * 24), "2 days"),
+    (Duration::from_hours(4 * 24), "4 days"),
+    (Duration::from_hours(7 * 24), "a week"),
+];
+
+/// The two remedies besides larger volumes.
+pub const NEED_LESS_SPACE: &str = "to need less space, let old events expire with spec.expire, or cap the history with spec.replicator.retention";
 
 /// Reason of the Event about a filling volume.
 pub const DISK_FILLING: &str = "DiskFilling";
@@ -28,7 +47,8 @@ pub fn disks(pods: &BTreeMap<u32, ObservedKubePod>, last: &RaftClusterStatus) ->
             };
             DiskStatus {
                 used_percent,
-                filling: used_percent >= threshold,
+                filling: used_percent >= threshold
+                    || pod.node.as_ref().and_then(member::filling_volume).is_some(),
             }
         });
         Some((*node, disk.or(last)?))
@@ -49,26 +69,38 @@ pub fn fullest(disks: &BTreeMap<u32, DiskStatus>) -> Option<String> {
     Some(format!("{fullest}%"))
 }
 
-/// Describes filling volumes; none if there are none.
-pub fn warning<'a>(pods: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    let pods: Vec<&str> = pods.into_iter().collect();
-    (!pods.is_empty()).then(|| {
-        format!(
-            "more than {FILLING_PERCENT} % of the volume is in use in {}: raise spec.storage.size in time, as a cluster accepts no \
-             submissions once the disks of a majority are full; VolumeNearlyFull says whether the volume grows by itself",
-            pods.join(", ")
-        )
-    })
+/// Says how little space these pods have: by the time until the first is full, if its node knows that.
+pub fn shortage(pods: &[&ObservedKubePod]) -> String {
+    let names: Vec<&str> = pods.iter().map(|pod| pod.name.as_str()).collect();
+    let names = names.join(", ");
+    let mut statuses = pods.iter().filter_map(|pod| pod.node.as_ref());
+    let times = statuses
+        .clone()
+        .filter_map(|status| member::filling_volume(status)?.seconds_left);
+    if let Some(left) = times.min().map(Duration::from_secs) {
+        let time = match TIMES_LEFT.iter().find(|(limit, _)| left <= *limit) {
+            Some((_, time)) => format!("within {time}"),
+            None => "in more than a week".to_owned(),
+        };
+        return format!("at the present rate, the volume is full {time} in {names}");
+    }
+    if statuses.all(|status| member::disk_percent(status).map(i64::from) >= Some(RECOVERED_PERCENT)) {
+        format!("more than {FILLING_PERCENT} % of the volume is in use in {names}")
+    } else {
+        format!("little space is left in {names}")
+    }
 }
 
-/// Describes volumes that are filling now and were not in the last status.
+/// The message of the condition `VolumeNearlyFull`, if a volume is filling now and was not in the last status.
 pub fn new_warning(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Option<String> {
-    let is_new = |member: &&MemberStatus| {
+    let is_new = |member: &MemberStatus| {
         let was_filling = last_disk(&last.members, member.node).is_some_and(|disk| disk.filling);
         !was_filling && member.disk.is_some_and(|disk| disk.filling)
     };
-    let new = status.members.iter().filter(is_new);
-    warning(new.filter_map(|member| member.pod.as_deref()))
+    let mut conditions = status.conditions.iter();
+    let condition = conditions.find(|condition| condition.type_ == VOLUME_NEARLY_FULL);
+    let message = || condition.map_or_default(|condition| condition.message.clone());
+    status.members.iter().any(is_new).then(message)
 }
 
 #[cfg(test)]

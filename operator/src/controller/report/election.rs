@@ -97,7 +97,7 @@ fn with_held(status: &RaftClusterStatus, held: &[Condition]) -> RaftClusterStatu
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
+    use k8s_openapi::jiff::Timestamp;
 
     use super::*;
     use crate::controller::report::condition::{StatusConditionValue, with_transition_times};

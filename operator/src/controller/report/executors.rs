@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 
 use super::condition::EXECUTOR_FAILING;
 use crate::controller::view::executor::{self, ExecutorFailureState, PodExecutorFailure};
@@ -39,7 +39,11 @@ impl FailingExecutor {
     pub fn status(&self) -> ExecutorFailureStatus {
         ExecutorFailureStatus {
             index: i64::try_from(self.failure.index).unwrap_or(i64::MAX),
-            message: self.failure.message.clone(),
+            message: self
+                .failure
+                .cause
+                .clone()
+                .unwrap_or_else(|| executor::pointer_to_error(&self.pod)),
             attempts: i64::try_from(self.failure.attempts).unwrap_or(i64::MAX),
             since: self.since.to_string(),
         }
@@ -153,7 +157,7 @@ fn restore(member: &MemberStatus, pod: &ObservedKubePod, now: Instant) -> Option
             state,
             kind: executor.kind.clone(),
             index: u64::try_from(failure.index).ok()?,
-            message: failure.message.clone(),
+            cause: None,
             attempts: u64::try_from(failure.attempts).ok()?,
         },
         since: failure.since.parse().ok()?,
@@ -292,12 +296,14 @@ mod tests {
         let (reason, message) = tracker.at(10, &world).unwrap();
         assert_eq!(reason, "Failing");
         for part in [
-            "the executor of demo-1 fails at operation 42 since 1970-01-01T00:16:40Z, after 12 attempts: HTTP 503 (also in \
-             demo-2); it retries",
+            "the executor of demo-1 fails at operation 42 since 1970-01-01T00:16:40Z, after 12 attempts (also in demo-2); run kubectl \
+             logs demo-1 --container replicator for the error; it retries",
             "check the endpoint",
         ] {
             assert!(message.contains(part), "{part}: {message}");
         }
+        let status = tracker.executors.by_node[&2].status();
+        assert!(!format!("{message}{status:?}").contains("HTTP 503"), "{message}");
     }
 
     #[test]

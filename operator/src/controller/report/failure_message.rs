@@ -1,9 +1,9 @@
-//! Describes failing executors for people: which executor fails, where, since when, why, and what to do.
+//! Describes failing executors for people: which executor fails, where, since when, where its error is, and what to do.
 
 use std::collections::BTreeMap;
 
 use super::executors::FailingExecutor;
-use crate::controller::view::executor::ExecutorFailureState;
+use crate::controller::view::executor::{ExecutorFailureState, pointer_to_error};
 use crate::crd::executor::{ExecutorFailurePolicySpec, ExecutorSpec};
 
 /// Reason and message of the condition; none if no failure is reported.
@@ -27,7 +27,15 @@ pub(super) fn describe(
         [] => String::new(),
         others => format!(" (also in {})", others.join(", ")),
     };
-    let message = format!("{}{others}; {}", sentence(first), advice(first, executor));
+    let pointer = match first.failure.cause {
+        Some(_) => String::new(),
+        None => format!("; {}", pointer_to_error(&first.pod)),
+    };
+    let message = format!(
+        "{}{others}{pointer}; {}",
+        sentence(first),
+        advice(first, executor)
+    );
     let reason = match &first.failure.state {
         ExecutorFailureState::Stopped => "Stopped".to_owned(),
         ExecutorFailureState::Retrying => "Failing".to_owned(),
@@ -53,10 +61,8 @@ fn sentence(failing: &FailingExecutor) -> String {
         ExecutorFailureState::Stopped => "has stopped",
         ExecutorFailureState::Retrying | ExecutorFailureState::ContainerDown(_) => "fails",
     };
-    let cause = match failure.message.as_str() {
-        "" => String::new(),
-        message => format!(": {message}"),
-    };
+    let cause = failure.cause.as_ref();
+    let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
     format!("the executor of {pod} {verb}{operation} since {since}{attempts}{cause}")
 }
 

@@ -42,13 +42,9 @@ fn degraded_text(problem: HealthFindingKind) -> Option<DegradedConditionText> {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
-        HealthFindingKind::OldArchiver => DegradedConditionText {
-            reason: "OldArchiver",
-            message: "an archiver of version 0.4.0 or earlier has called within 48 hours, so the features of level 6 wait: upgrade it",
-        },
         HealthFindingKind::ArchiverRejected => DegradedConditionText {
             reason: "ArchiverRejected",
-            message: "an archiver of version 0.4.0 or earlier is rejected, so its backups have stopped: upgrade it",
+            message: "an archiver is rejected because it lacks the cluster's feature level, so its backups have stopped: upgrade it",
         },
         HealthFindingKind::ExpiryBlocked => DegradedConditionText {
             reason: "ExpiryBlocked",
@@ -58,17 +54,13 @@ fn degraded_text(problem: HealthFindingKind) -> Option<DegradedConditionText> {
             reason: "SchedulesLate",
             message: "schedules are a minute or more late",
         },
-        HealthFindingKind::FlagWaits => DegradedConditionText {
-            reason: "FlagWaits",
-            message: "a setting has no effect below feature level 6: see condition FeatureLevelPending",
-        },
         HealthFindingKind::DiskStalled | HealthFindingKind::NoLeaderDisksStalled => DegradedConditionText {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",
         },
         HealthFindingKind::ParkingUnavailable => DegradedConditionText {
             reason: "ParkingUnavailable",
-            message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
+            message: "no operation can be parked, so a subject that fails holds up the others: check the volume",
         },
         HealthFindingKind::Skipped => DegradedConditionText {
             reason: "OperationsSkipped",

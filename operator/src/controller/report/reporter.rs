@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::events::EventType;
 use kube::{Api, Client, Resource as _, ResourceExt as _};
 use raftlog_health::ClusterHealth;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::condition_metric::{StatusConditionMetric, StatusConditionMetricGuard};
@@ -250,8 +249,7 @@ impl ClusterStatusReporter {
         let client = &self.client;
         let key = &self.key;
         let resource = raft_clusters();
-        let reduced = status.for_older_crds();
-        let written = apply_status(client, &resource, key, uid.as_deref(), &status, &reduced).await;
+        let written = apply_status(client, &resource, key, uid.as_deref(), json!(status)).await;
         let is_written = record_status_write(written, key, failures, now);
         if is_written {
             self.written = Some((status, now));
@@ -260,27 +258,8 @@ impl ClusterStatusReporter {
     }
 }
 
-/// Replaces the status of the resource with that UID. The API server rejects a whole status for one field that its CRD lacks, so the
-/// `reduced` forms for older CRDs are then tried in turn.
-pub async fn apply_status<S: Serialize + Sync>(
-    client: &Client,
-    resource: &ApiResource,
-    key: &NamespacedName,
-    uid: Option<&str>,
-    status: &S,
-    reduced: &[S],
-) -> Result<(), KubeApiError> {
-    let mut written = replace_status(client, resource, key, uid, json!(status)).await;
-    for status in reduced {
-        if !written.as_ref().is_err_and(KubeApiError::may_be_undeclared_field) {
-            break;
-        }
-        written = replace_status(client, resource, key, uid, json!(status)).await;
-    }
-    written
-}
-
-async fn replace_status(
+/// Replaces the status of the resource with that UID.
+pub async fn apply_status(
     client: &Client,
     resource: &ApiResource,
     key: &NamespacedName,

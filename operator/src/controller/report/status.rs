@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 
-use super::condition::{self, EXECUTOR_FAILING};
+use super::condition::{self, EXECUTOR_FAILING, VOLUME_NEARLY_FULL};
 use super::conditions::{self, ClusterStatusContext};
-use super::disks::fullest;
+use super::disks::{DISK_FILLING, fullest};
 use super::members::{index, members, remembered};
 use crate::ca::UnixSeconds;
 use crate::controller::observe::stored::CustomResourceRejection;
@@ -180,7 +180,8 @@ fn without_indexes(status: &RaftClusterStatus) -> RaftClusterStatus {
         member.executor = None;
     }
     for condition in &mut status.conditions {
-        if condition.type_ == EXECUTOR_FAILING {
+        let has_estimate = condition.type_ == VOLUME_NEARLY_FULL || condition.reason == DISK_FILLING;
+        if condition.type_ == EXECUTOR_FAILING || has_estimate {
             condition.message.clear();
         }
     }
@@ -251,7 +252,7 @@ mod tests {
             "jobs/=1m",
             "12 operations",
             "2027-01-15T08:00:00",
-            "older clients",
+            "unfiltered replays",
         ] {
             assert!(message.contains(part), "{message}");
         }
@@ -291,22 +292,17 @@ mod tests {
         let mut world = RaftClusterFixture::formed(3);
         for (node, first) in [(1, 1), (2, 500), (3, 1)] {
             world.retain_from(node, first);
-            world.status(node, |status| status.feature_level = 3);
+            world.status(node, |status| status.feature_level = 6);
         }
         let last = first_status(&world);
         world.observed.last_status = (&last).into();
         for node in [2, 1, 3] {
             world.disconnect(node);
             let status = next_status(&world, &last);
-            assert_eq!((status.feature_level, status.first_index), (Some(3), Some(500)));
+            assert_eq!((status.feature_level, status.first_index), (Some(6), Some(500)));
             let firsts: Vec<_> = status.members.iter().map(|member| member.first_index).collect();
             assert_eq!(firsts, [Some(1), Some(500), Some(1)]);
         }
-        let released = serde_json::json!(last.for_older_crds()).to_string();
-        assert!(
-            !released.contains("firstIndex") && !released.contains("featureLevel"),
-            "{released}"
-        );
     }
 
     #[test]
@@ -412,6 +408,20 @@ mod tests {
     }
 
     #[test]
+    fn a_moving_estimate_causes_no_write_of_its_own() {
+        let mut world = RaftClusterFixture::formed(3);
+        world.forecast(2, 5_000);
+        let last = first_status(&world);
+        world.forecast(2, 6_000);
+        assert_eq!(next_status(&world, &last), last);
+        world.forecast(2, 3_000);
+        let next = next_status(&world, &last);
+        let now = Instant::now();
+        assert!(!is_due(&last, &next, Some(now), now));
+        assert!(is_due(&last, &next, Some(now), now + INDEXES_EVERY));
+    }
+
+    #[test]
     fn members_have_the_state_of_their_executor() {
         let mut world = RaftClusterFixture::formed(3);
         let set_executor = |world: &mut RaftClusterFixture, executed_index, attempts| {
@@ -448,7 +458,12 @@ mod tests {
                 failure.attempts,
                 failure.since.as_str()
             ),
-            (42, "HTTP 503, 5", 5, "1970-01-01T00:00:00Z")
+            (
+                42,
+                "run kubectl logs demo-1 --container replicator for the error",
+                5,
+                "1970-01-01T00:00:00Z"
+            )
         );
         assert_eq!(
             (last.members[0].applied_index, &last.members[0].executor),

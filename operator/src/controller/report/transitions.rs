@@ -8,6 +8,7 @@ use super::condition::{
     ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, EXPIRY_HELD_BACK, HIBERNATED, HISTORY_INCOMPLETE,
     OPERATIONS_PARKED, RESTORED, STATE_DIVERGED,
 };
+use super::conditions::access::OPEN_BY_DEFAULT;
 use super::conditions::degraded::NODE_MISSING;
 use super::conditions::parked::PARKING_FULL;
 use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
@@ -20,6 +21,7 @@ use crate::controller::observe::stored::CustomResourceRejection;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::images::IMAGE_TOO_OLD;
+use crate::controller::plan::served_level::FEATURE_LEVEL_TOO_LOW;
 use crate::controller::plan::terminating::VOLUME_TERMINATING;
 use crate::controller::view::memory::OOM_KILLED;
 use crate::crd::status::{AnnouncedExpiryStatus, RaftClusterStatus};
@@ -42,19 +44,26 @@ const PROBLEMS: [&str; 11] = [
 /// Conditions that are a problem while they are false.
 const GOALS: [&str; 2] = ["Ready", "Available"];
 /// Reasons that are reported even if their condition showed another problem before.
-const ALWAYS_REPORTED: [&str; 9] = [
+const ALWAYS_REPORTED: [&str; 10] = [
     FIELDS_LOST,
     VOLUME_TERMINATING,
     PARKING_FULL,
     "RolloutStopped",
     IMAGE_TOO_OLD,
+    FEATURE_LEVEL_TOO_LOW,
     CANNOT_WATCH,
     "Stopped",
     DISK_FULL,
     LOG_FULL,
 ];
 /// Reasons of Degraded after which another reason is worse.
-const MILD: [&str; 4] = [NODE_MISSING, OOM_KILLED, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
+const MILD: [&str; 5] = [
+    OPEN_BY_DEFAULT,
+    NODE_MISSING,
+    OOM_KILLED,
+    SNAPSHOTS_FAIL,
+    RESTORE_SKIPPED,
+];
 
 /// Whether the last status does not report this rejection.
 pub fn is_new_rejection(last: &RaftClusterStatus, rejection: &CustomResourceRejection) -> bool {
@@ -108,8 +117,8 @@ fn of_expiry(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<(Event
     };
     let warning = |announced: &AnnouncedExpiryStatus| {
         let message = format!(
-            "the rule {} acts from {} on, and removes {} at first; unfiltered replays by older clients will then fail. If it is a \
-             mistake, correct spec.expire in time for all pods to restart",
+            "the rule {} acts from {} on, and removes {} at first; unfiltered replays will then fail unless they skip expired \
+             operations. If it is a mistake, correct spec.expire before that time",
             excerpt(&announced.rule),
             announced.time,
             words::count(announced.operations.unsigned_abs(), "operation")
@@ -204,8 +213,8 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use k8s_openapi::jiff::Timestamp;
 
     use super::*;
     use crate::crd::status::ArchiveStatus;

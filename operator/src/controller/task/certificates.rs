@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use kube::{Resource as _, ResourceExt as _};
 use raftlog_tls::{TlsClient, TlsMode};
 
@@ -94,7 +94,7 @@ impl ClusterReconciler {
     /// The dial mode for replicators. They recognize the operator by its certificate, and then grant it every permission.
     fn replicator_dial_mode(&self, cluster: &RaftCluster) -> PodDialTlsMode {
         let tls = cluster.spec.tls.as_ref();
-        let clients = tls.map(|tls| tls.clients).unwrap_or_default();
+        let clients = tls.map_or_default(|tls| tls.clients);
         match (self.certificates.client_of_replicators().cloned(), clients) {
             (None, _) | (_, ClientTlsSpec::Off) => PodDialTlsMode::Plaintext,
             (Some(client), ClientTlsSpec::Allow) => PodDialTlsMode::TlsOrPlaintext(client),
@@ -116,9 +116,7 @@ impl ClusterReconciler {
         let has_earlier_data = bootstrap::origin(cluster).is_some() || observed.has_kept_data();
         let published = |name: String| {
             let config_map = self.observer.object(KubeObjectKind::ConfigMap, &name);
-            config_map
-                .map(|config_map| cas_of(&config_map))
-                .unwrap_or_default()
+            config_map.map_or_default(|config_map| cas_of(&config_map))
         };
         let raft = raft_of(&observed.pods, desired.liveness_timeout());
         Ok(CertificateReconcileContext {
@@ -138,8 +136,7 @@ impl ClusterReconciler {
     }
 }
 
-/// Chooses between TLS and plaintext for connections to nodes. Their TLS mode is unknown if the record was lost. Even if the spec requires
-/// TLS, the images of a new cluster may know none: then the operator has to learn that from the nodes before it can form the cluster.
+/// Chooses between TLS and plaintext for connections to nodes. Their TLS mode is unknown if the record was lost.
 fn dial_mode(
     client: Option<TlsClient>,
     cluster: &RaftCluster,
@@ -147,11 +144,7 @@ fn dial_mode(
 ) -> PodDialTlsMode {
     match (client, record.peer_tls) {
         (None, _) | (_, Some(TlsMode::Off | TlsMode::Allow)) => PodDialTlsMode::Plaintext,
-        (Some(client), Some(TlsMode::Require))
-            if cluster.spec.tls.is_some() && record.good_template.is_some() =>
-        {
-            PodDialTlsMode::Tls(client)
-        }
+        (Some(client), Some(TlsMode::Require)) if cluster.spec.tls.is_some() => PodDialTlsMode::Tls(client),
         (Some(client), _) => PodDialTlsMode::TlsOrPlaintext(client),
     }
 }
@@ -173,8 +166,6 @@ fn time_in(cluster: &RaftCluster, annotation: &str) -> Result<Option<UnixSeconds
 mod tests {
     use std::time::SystemTime;
 
-    use serde_json::json;
-
     use super::*;
     use crate::ca::certificate::der;
     use crate::resources::tests::cluster;
@@ -192,15 +183,14 @@ mod tests {
     }
 
     #[test]
-    fn plaintext_is_refused_once_a_cluster_that_requires_tls_has_worked() {
+    fn plaintext_is_refused_once_a_cluster_requires_tls() {
         let now = SystemTime::now();
         let ca = raftlog_tls::ca::CertificateAuthority::create("peers", now).unwrap();
         let roots = [der(&ca.pair().certificate).unwrap()];
         let client = TlsClient::new(&roots, None).unwrap();
-        let dial = |spec: &str, mode, has_worked: bool| {
+        let dial = |spec: &str, mode| {
             let record = OperatorClusterRecord {
                 peer_tls: mode,
-                good_template: has_worked.then(|| json!({})),
                 ..OperatorClusterRecord::default()
             };
             match dial_mode(Some(client.clone()), &cluster(spec), &record) {
@@ -209,19 +199,14 @@ mod tests {
                 PodDialTlsMode::Tls(_) => "tls",
             }
         };
-        for (spec, mode, has_worked, expected) in [
-            ("tls: {peers: Require}", Some(TlsMode::Require), true, "tls"),
-            ("tls: {peers: Require}", Some(TlsMode::Require), false, "either"),
-            ("tls: {peers: Require}", Some(TlsMode::Prefer), true, "either"),
-            ("tls: {peers: Require}", Some(TlsMode::Allow), true, "plaintext"),
-            ("tls: {peers: Require}", None, true, "either"),
-            ("replicas: 3", Some(TlsMode::Require), true, "either"),
+        for (spec, mode, expected) in [
+            ("tls: {peers: Require}", Some(TlsMode::Require), "tls"),
+            ("tls: {peers: Require}", Some(TlsMode::Prefer), "either"),
+            ("tls: {peers: Require}", Some(TlsMode::Allow), "plaintext"),
+            ("tls: {peers: Require}", None, "either"),
+            ("replicas: 3", Some(TlsMode::Require), "either"),
         ] {
-            assert_eq!(
-                dial(spec, mode, has_worked),
-                expected,
-                "{spec} {mode:?} {has_worked}"
-            );
+            assert_eq!(dial(spec, mode), expected, "{spec} {mode:?}");
         }
     }
 }

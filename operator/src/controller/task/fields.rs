@@ -1,6 +1,7 @@
 //! Follows the fields of the spec from one reconciliation to the next: see [`fields`].
 
 use std::collections::BTreeSet;
+use std::mem;
 
 use kube::api::{Patch, PatchParams};
 use kube::core::DynamicObject;
@@ -13,11 +14,11 @@ use crate::api::call;
 use crate::controller::observe::spec_check::ClusterSpecValidationCache;
 use crate::controller::observe::stored::{CustomResourceRejection, raft_clusters};
 use crate::controller::observe::watches::CANNOT_WATCH;
-use crate::controller::plan::fields::{self, RETAIN_ALL};
+use crate::controller::plan::fields;
 use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
 use crate::resources::fields::SpecFieldPresenceRecord;
-use crate::resources::{KubeObjectKind, names, tls};
+use crate::resources::{KubeObjectKind, names};
 use crate::text::excerpt;
 
 /// The field manager of a request that is never stored. It owns no field, so the request removes none.
@@ -58,16 +59,15 @@ impl ClusterReconciler {
         let last = self.fields.clone();
         let last = last
             .or_else(|| SpecFieldPresenceRecord::parse(stored.as_ref()?))
-            .or_else(|| self.legacy_field_record(observed))
             .unwrap_or_default();
-        fields::restore_executor(cluster, &last)
-            .map_err(|error| CustomResourceRejection::invalid_spec(error.to_string()))?;
         let mut removed = fields::removed(&last, cluster, self.continuity == SpecWatchContinuity::Continuous);
         if !removed.is_empty() && !self.crd_has(&removed).await? {
             removed.clear();
         }
         let record = fields::next(&last, cluster, observed, &removed);
-        if removed.contains(RETAIN_ALL) {
+        let retention = &cluster.spec.replicator.retention;
+        let asked_to_retain_all = mem::replace(&mut self.asks_to_retain_all, retention.retains_all());
+        if asked_to_retain_all && !retention.retains_all() && !retention.has_cap() {
             let message = "spec.replicator.retention.all was removed, and the cluster still keeps every operation: to drop old \
                            operations, set it to false, or set a limit";
             let about = cluster.object_ref(&());
@@ -82,25 +82,6 @@ impl ClusterReconciler {
             self.continuity = SpecWatchContinuity::Continuous;
         }
         Ok(())
-    }
-
-    fn legacy_field_record(&self, observed: &ObservedRaftCluster) -> Option<SpecFieldPresenceRecord> {
-        let name = &self.key.name;
-        let set = self.observer.own_object(KubeObjectKind::StatefulSet, name)?;
-        let access = self
-            .observer
-            .own_object(KubeObjectKind::ConfigMap, &names::access(name));
-        let file = access.as_ref().and_then(tls::access_file_of);
-        let archiver = self
-            .observer
-            .own_object(KubeObjectKind::Deployment, &names::archive(name));
-        let good_template = observed.record.good_template.as_ref();
-        Some(fields::infer_legacy_record(
-            &set,
-            good_template,
-            file.as_ref(),
-            archiver.is_some(),
-        ))
     }
 
     /// Whether the CRD has all these fields. The operator may not read the CRD, but server-side apply rejects a field that it lacks, also

@@ -1,4 +1,4 @@
-//! Follows certificates and access rules from the API server into the pods.
+//! Follows certificates, access rules and rules of expiry from the API server into the pods.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use super::ClusterReconciler;
 use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
 use crate::resources::meta::digest;
-use crate::resources::{KubeObjectKind, access, names};
+use crate::resources::{KubeObjectKind, access, expiry, names};
 
 impl ClusterReconciler {
     /// Adds the files that are stored, and whether pods apply the access rules of the spec.
@@ -25,12 +25,14 @@ impl ClusterReconciler {
             .certificates
             .as_ref()
             .map(|certificates| &certificates.issued);
-        let has_files = stored.iter().any(Option::is_some);
-        observed.files = has_files.then(|| digest(&json!([stored, issued])));
-        let level = observed.feature_levels().level;
+        let record = self
+            .observer
+            .object(KubeObjectKind::ConfigMap, &names::record(&cluster.name_any()));
+        let rules = record.and_then(|record| record.get("data")?.get(expiry::KEY).cloned());
+        let has_files = rules.is_some() || stored.iter().any(Option::is_some);
+        observed.files = has_files.then(|| digest(&json!([stored, issued, rules])));
         let wanted = observed.record.peer_tls.map(|mode| {
-            [Some(mode), None]
-                .map(|peers| raftlog_tls::sha256(access::file(cluster, peers, level).as_bytes()))
+            [Some(mode), None].map(|peers| raftlog_tls::sha256(access::file(cluster, peers).as_bytes()))
         });
         observed.access = self
             .access

@@ -16,7 +16,7 @@ impl ClusterReconciler {
         let may_miss_workers = observed.hibernation_phase() == Some(HibernationPhase::StoppingClients)
             && self.started.elapsed() < CONSUMERS_KNOWN_AFTER;
         observed.has_client_pods = may_miss_workers
-            || self.shared.running_consumers.has_any_of(&self.key)
+            || self.shared.consumer_registry.has_pods_of(&self.key)
             || self.has_pods(&[KubeAppComponent::Client, KubeAppComponent::Console]);
         observed.has_archiver_pod = self.has_pods(&[KubeAppComponent::Archive]);
     }

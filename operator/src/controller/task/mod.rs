@@ -1,5 +1,6 @@
 //! The task of one RaftCluster. It observes the cluster, plans the next step, applies it and reports, after every change.
 
+mod access;
 mod certificates;
 mod fields;
 mod files;
@@ -17,12 +18,15 @@ use tokio::sync::Notify;
 use self::fields::SpecWatchContinuity;
 use super::apply::applier::ReconcileStepApplier;
 use super::apply::certificates::CertificateManager;
+use super::apply::consumer_owners::ConsumerOwnerAssigner;
 use super::apply::failures::ReconcileFailureTracker;
+use super::consumer_registry::RaftConsumerRegistry;
 use super::observe::access::{AccessRulesRolloutPoller, AccessRulesRolloutState};
 use super::observe::archiver::ArchiverPoller;
 use super::observe::cache::KubeObjectCache;
 use super::observe::dialer::PodDialer;
 use super::observe::listener::NamespacedName;
+use super::observe::replicator_versions::ReplicatorVersionPoller;
 use super::observe::spec_check::ClusterSpecValidationCache;
 use super::observe::stored::CustomResourceRejection;
 use super::observe::watches::CANNOT_WATCH;
@@ -32,9 +36,9 @@ use super::report::events::KubeEventRecorder;
 use super::report::metrics::OperatorMetrics;
 use super::report::reporter::ClusterStatusReporter;
 use super::rollout_lock::RolloutLock;
-use super::running_consumers::RunningConsumerRegistry;
 use super::supervisor::ResourceController;
 use super::view::ObservedRaftCluster;
+use super::view::node_readiness::NodeReadinessTracker;
 use super::view::observer::RaftClusterObserver;
 use super::view::pod::ObservedKubePod;
 use super::view::raft::raft_of;
@@ -81,8 +85,8 @@ pub struct ControllerContext {
     pub rollout_lock: RolloutLock,
     /// Limits comparisons of results to a few clusters at a time.
     pub comparisons: DivergenceCheckLimiter,
-    /// The RaftConsumers that have pods.
-    pub running_consumers: RunningConsumerRegistry,
+    /// The RaftConsumers of all clusters.
+    pub consumer_registry: RaftConsumerRegistry,
 }
 
 impl ResourceController for ControllerContext {
@@ -107,6 +111,9 @@ pub struct ClusterReconciler {
     results: DivergenceMonitor,
     archiver: ArchiverPoller,
     access: AccessRulesRolloutPoller,
+    consumer_owners: ConsumerOwnerAssigner,
+    replicator_versions: ReplicatorVersionPoller,
+    node_readiness: NodeReadinessTracker,
     applier: ReconcileStepApplier,
     dialer: PodDialer,
     to_replicators: PodDialer,
@@ -121,6 +128,8 @@ pub struct ClusterReconciler {
     rejected_size: Option<String>,
     /// The record of the spec's fields; none before this task has seen the spec.
     fields: Option<SpecFieldPresenceRecord>,
+    /// Whether the spec that this task saw last had `retention.all: true`.
+    asks_to_retain_all: bool,
     continuity: SpecWatchContinuity,
 }
 
@@ -143,6 +152,9 @@ impl ClusterReconciler {
             results: DivergenceMonitor::new(shared.comparisons.clone(), to_replicators.clone()),
             archiver: ArchiverPoller::default(),
             access: AccessRulesRolloutPoller::default(),
+            consumer_owners: ConsumerOwnerAssigner::default(),
+            replicator_versions: ReplicatorVersionPoller::default(),
+            node_readiness: NodeReadinessTracker::default(),
             applier: ReconcileStepApplier::new(client.clone(), key.namespace.clone(), String::new()),
             dialer,
             to_replicators,
@@ -163,6 +175,7 @@ impl ClusterReconciler {
             volume_losses: VolumeLossTracker::default(),
             rejected_size: None,
             fields: None,
+            asks_to_retain_all: false,
             continuity: SpecWatchContinuity::Interrupted,
         }
     }
@@ -215,6 +228,7 @@ impl ClusterReconciler {
             self.observer.reset(uid);
             self.results.reset();
             self.archiver = ArchiverPoller::default();
+            self.consumer_owners = ConsumerOwnerAssigner::default();
             self.reporter.reset();
             self.failures.clear();
             self.leaderless_since = None;
@@ -256,7 +270,10 @@ impl ClusterReconciler {
         }
         let observed_at = Instant::now();
         let mut observed = self.observer.observe(&cluster.spec, last_status).await?;
+        self.replicator_versions.mark_mismatches(&mut observed.pods);
+        self.node_readiness.update(&mut observed.pods, observed_at);
         self.follow_fields(&mut cluster, &mut observed).await?;
+        self.follow_access(&mut cluster, &mut observed);
         if cluster.spec.hibernates() {
             self.observe_other_pods(&mut observed);
         }
@@ -304,6 +321,9 @@ impl ClusterReconciler {
             return REQUEUE_WHILE_STALE;
         }
         let raft = raft_of(&observed.pods, desired.liveness_timeout());
+        if may_write {
+            self.assign_consumer_owners(cluster, &observed, &raft);
+        }
         let has_leader = raft.leader.is_some();
         let lost_seconds =
             self.volume_losses

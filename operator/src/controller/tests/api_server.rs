@@ -30,8 +30,6 @@ struct MockApiServerState {
     /// Objects that are found by name only.
     unlabelled: BTreeMap<(String, String), Value>,
     written: Vec<(String, Value)>,
-    /// A field of the status that the CRD lacks.
-    undeclared: Option<&'static str>,
     stored: MockStoredSpec,
     lists_by_name: usize,
     /// The event that the watch of RaftClusters has yet to deliver.
@@ -82,11 +80,6 @@ impl MockApiServer {
         self.state().forbidden.insert(plural.into());
     }
 
-    /// Rejects a status with this field, as server-side apply does if the CRD lacks it.
-    pub(super) fn lack_status_field(&self, field: &'static str) {
-        self.state().undeclared = Some(field);
-    }
-
     pub(super) fn store(&self, stored: MockStoredSpec) {
         self.state().stored = stored;
     }
@@ -130,10 +123,6 @@ impl MockApiServer {
             let plural = path.rsplit('/').next().unwrap_or_default().to_owned();
             if self.state().unlabelled.contains_key(&(plural, name)) {
                 return Ok(status(409, "AlreadyExists", "already exists"));
-            }
-            let undeclared = self.state().undeclared;
-            if undeclared.is_some_and(|field| body["status"].get(field).is_some()) {
-                return Ok(status(500, "", "field not declared in schema"));
             }
             self.state().written.push((path, body.clone()));
             if deletes {

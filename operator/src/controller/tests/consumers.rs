@@ -1,14 +1,10 @@
 //! RaftConsumers next to RaftClusters.
 
-use kube::core::ApiResource;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api_server::MockApiServer;
 use super::{ControllerFixture, is_service, server};
-use crate::controller::observe::listener::NamespacedName;
-use crate::controller::report::reporter::apply_status;
-use crate::crd::consumer::{RaftConsumer, RaftConsumerStatus};
 use crate::resources::consumer::tests::consumer;
 
 fn with_consumer(consumer: Value) -> MockApiServer {
@@ -17,7 +13,7 @@ fn with_consumer(consumer: Value) -> MockApiServer {
     server
 }
 
-/// The installation of an older chart has neither the CRD nor the permissions.
+/// An installation without the chart may lack the CRD or the permissions.
 #[tokio::test(start_paused = true)]
 async fn clusters_are_served_while_consumers_cannot_be_listed() {
     let server = with_consumer(json!(consumer("{}")));
@@ -49,31 +45,6 @@ async fn a_consumer_with_a_field_of_a_later_version_gets_no_pods() {
     controller.writes(rejected_with("UnknownFields")).await;
     let changes = controller.changes().await;
     assert!(!changes.iter().any(|path| path.contains("/namespaces/billing/")));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_crd_gets_the_rest_of_the_status_of_a_paused_or_delayed_consumer() {
-    let resource = ApiResource::erase::<RaftConsumer>(&());
-    let key = NamespacedName {
-        namespace: "billing".into(),
-        name: "hook".into(),
-    };
-    let status = RaftConsumerStatus {
-        pending: Some(7),
-        scheduled: Some(2),
-        paused: Some(true),
-        ..RaftConsumerStatus::default()
-    };
-    let reduced = status.for_older_crds();
-    for field in ["paused", "scheduled"] {
-        let server = MockApiServer::default();
-        server.lack_status_field(field);
-        apply_status(&server.client(), &resource, &key, None, &status, &reduced)
-            .await
-            .unwrap();
-        let (_, body) = server.written().pop().unwrap();
-        assert_eq!(body["status"]["pending"], 7, "{field}");
-    }
 }
 
 fn rejected_with(reason: &str) -> impl Fn(&str, &Value) -> bool {

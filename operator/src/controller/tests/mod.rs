@@ -105,7 +105,20 @@ impl ControllerFixture {
     }
 }
 
+/// A RaftCluster with this spec. Unless that has `tls`, it gets no certificates, and so has to admit anonymous clients.
 fn server(spec: &Value) -> MockApiServer {
+    server_with(&admitting_anonymous(spec))
+}
+
+fn admitting_anonymous(spec: &Value) -> Value {
+    let mut spec = spec.clone();
+    if spec.get("tls").is_none() {
+        spec["access"] = json!({"anonymous": ["submit"]});
+    }
+    spec
+}
+
+fn server_with(spec: &Value) -> MockApiServer {
     let server = MockApiServer::default();
     server.put(
         "raftclusters",
@@ -212,13 +225,23 @@ async fn a_field_that_disappears_during_a_gap_is_lost() {
             controller.server.edit(2, &json!({"replicas": "three"}));
             controller.writes(event("InvalidSpec")).await;
         }
-        controller.server.edit(3, &json!({"replicas": 5}));
+        controller
+            .server
+            .edit(3, &admitting_anonymous(&json!({"replicas": 5})));
         controller.server.allow_all();
         let has_reason = status_with("Stalled", expected);
         controller
             .writes(|path, body| has_reason(path, body) && body["status"]["observedGeneration"] == 3)
             .await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_says_that_the_removal_of_retention_all_changes_nothing() {
+    let controller = ControllerFixture::start(server(&json!({"replicator": {"retention": {"all": true}}})));
+    controller.writes(is_service).await;
+    controller.server.edit(2, &admitting_anonymous(&json!({})));
+    controller.writes(event("HistoryKept")).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -628,6 +651,28 @@ async fn certificates_are_issued_during_a_hibernation() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_is_closed_and_one_without_tls_gets_no_pods() {
+    let controller = ControllerFixture::start(server_with(&json!({"tls": {}})));
+    let files = controller
+        .writes(|_, body| body["metadata"]["name"] == "demo-access")
+        .await;
+    for file in ["access.yaml", "replicator.yaml"] {
+        let file: Value = serde_json::from_str(files["data"][file].as_str().unwrap()).unwrap();
+        assert_eq!(file["anonymous"], json!([]));
+        assert_eq!(file["rules"][0]["who"]["serviceAccount"], "shop/*");
+    }
+
+    let server = server_with(&json!({}));
+    server.forbid("secrets");
+    let controller = ControllerFixture::start(server);
+    controller.writes(status_with("Stalled", "NobodyAdmitted")).await;
+    let is_set = |path: &str, _: &Value| path.ends_with("/statefulsets/demo");
+    assert_eq!(controller.server.find_written(is_set), None);
+    controller.server.edit(2, &admitting_anonymous(&json!({})));
+    controller.writes(is_set).await;
+}
+
 /// Nodes that start without their certificates would begin with plaintext.
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_has_its_certificates_before_its_pods() {
@@ -677,27 +722,4 @@ async fn a_missing_permission_for_secrets_is_reported_and_no_cluster_begins_with
             .iter()
             .any(|(path, _)| path.ends_with("/statefulsets/demo"))
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_status_is_written_without_the_fields_that_an_older_definition_lacks() {
-    for is_older in [false, true] {
-        let server = MockApiServer::default();
-        server.put(
-            "raftclusters",
-            json!({
-                "apiVersion": "raftlog.io/v1alpha1",
-                "kind": "RaftCluster",
-                "metadata": {"name": "demo", "namespace": "shop", "uid": "u-2", "resourceVersion": "1", "generation": 1},
-                "spec": {},
-                "status": {"featureLevel": 3},
-            }),
-        );
-        if is_older {
-            server.lack_status_field("featureLevel");
-        }
-        let controller = ControllerFixture::start(server);
-        let written = controller.writes(status_with("Ready", "NotReady")).await;
-        assert_eq!(written["status"].get("featureLevel").is_none(), is_older);
-    }
 }

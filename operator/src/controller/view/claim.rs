@@ -1,7 +1,7 @@
 //! The PersistentVolumeClaim of a pod.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use raftlog_net::home::NamespacedRaftClusterName;
 use serde::{Deserialize, Serialize};
@@ -11,15 +11,26 @@ use crate::quantity::bytes;
 use crate::resources::meta::{CLUSTER_ID, HOME, KEPT, LARGEST_REQUEST};
 use crate::text::excerpt;
 
-/// The states of a resize that the driver has abandoned: from Kubernetes 1.31 on, and before.
-const INFEASIBLE: [&str; 4] = [
-    "ControllerResizeInfeasible",
-    "NodeResizeInfeasible",
-    "ControllerResizeFailed",
-    "NodeResizeFailed",
-];
-/// The conditions of a PVC that have the driver's error.
-const RESIZE_ERRORS: [&str; 2] = ["ControllerResizeError", "NodeResizeError"];
+/// The ends of the states of a resize that the driver has abandoned: from Kubernetes 1.31 on, and before.
+const ABANDONED: [&str; 2] = ["Infeasible", "Failed"];
+
+/// The step of a resize.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeResizeStage {
+    /// The provider enlarges the volume. A lower request makes it try that size instead.
+    Provider,
+    /// The Kubernetes node enlarges the file system. The volume has its size by then, so a lower request usually changes nothing.
+    FileSystem,
+}
+
+/// A resize that the driver has abandoned, or that fails with each of its attempts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeResizeError {
+    /// The step that fails.
+    pub stage: VolumeResizeStage,
+    /// The state, and the driver's error.
+    pub text: String,
+}
 
 /// The largest request of a PVC since the sizes in the spec have changed. Kubernetes forgets it once a lowered request is fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,8 +76,8 @@ pub struct ObservedVolumeClaim {
     pub capacity: Option<String>,
     /// The size that the driver has last tried to give its volume.
     pub allocated: Option<String>,
-    /// The state and the error of that attempt, if the driver has abandoned it.
-    pub resize_error: Option<String>,
+    /// The error of that attempt.
+    pub resize_error: Option<VolumeResizeError>,
     /// Its largest request, as the operator annotated it.
     pub largest_request: Option<LargestStorageRequest>,
     /// The storage class that it specifies.
@@ -163,12 +174,17 @@ impl ObservedVolumeClaim {
         sizes.is_some_and(|(capacity, requested)| capacity < requested)
     }
 
-    /// Why its volume cannot reach the requested size. The error of a larger request stays until the driver tries the lowered one.
-    pub fn infeasible(&self) -> Option<&str> {
+    /// Why its volume cannot reach the requested size. The provider's error for a larger request stays until it tries the lowered one.
+    pub fn infeasible(&self) -> Option<&VolumeResizeError> {
         let is_tried = self.allocated.as_deref().and_then(bytes) <= self.requested_bytes();
-        self.resize_error
-            .as_deref()
-            .filter(|_| is_tried && self.is_growing())
+        let error = self.resize_error.as_ref().filter(|_| self.is_growing())?;
+        (is_tried || error.stage == VolumeResizeStage::FileSystem).then_some(error)
+    }
+
+    /// Whether its file system fails to grow, which no change of the spec ends.
+    pub fn is_stuck(&self) -> bool {
+        self.infeasible()
+            .is_some_and(|error| error.stage == VolumeResizeStage::FileSystem)
     }
 
     /// The bytes that its volume has, or is going to have.
@@ -185,18 +201,41 @@ impl ObservedVolumeClaim {
     }
 }
 
-fn resize_error(claim: &PersistentVolumeClaim) -> Option<String> {
+/// Drivers such as those of EBS and Azure report a refusal only in a condition, and stay in the state `ControllerResizeInProgress`. That
+/// condition outlasts a later success of the provider, so only the condition of the present stage counts.
+fn resize_error(claim: &PersistentVolumeClaim) -> Option<VolumeResizeError> {
     let status = claim.status.as_ref()?;
-    let state = status.allocated_resource_statuses.as_ref()?.get("storage")?;
-    if !INFEASIBLE.contains(&state.as_str()) {
-        return None;
-    }
-    let mut conditions = status.conditions.iter().flatten();
-    let error = conditions.find(|condition| RESIZE_ERRORS.contains(&condition.type_.as_str()));
-    Some(match error.and_then(|error| error.message.as_deref()) {
-        Some(message) => excerpt(&format!("{state}: {message}")),
-        None => state.clone(),
-    })
+    let states = status.allocated_resource_statuses.as_ref();
+    let state = states
+        .and_then(|states| states.get("storage"))
+        .map_or("", String::as_str);
+    let condition = |kind: &str| {
+        let mut conditions = status.conditions.iter().flatten();
+        conditions.find(|condition| condition.type_ == kind && condition.status == "True")
+    };
+    let is_at_node = match state {
+        "" => condition("FileSystemResizePending")
+            .or_else(|| condition("NodeResizeError"))
+            .is_some(),
+        state => state.starts_with("Node"),
+    };
+    let (stage, kind) = if is_at_node {
+        (VolumeResizeStage::FileSystem, "NodeResizeError")
+    } else {
+        (VolumeResizeStage::Provider, "ControllerResizeError")
+    };
+    let error = condition(kind);
+    let is_abandoned = ABANDONED.iter().any(|end| state.ends_with(end));
+    let name = if is_abandoned {
+        state
+    } else {
+        error.and(Some(kind))?
+    };
+    let text = match error.and_then(|error| error.message.as_deref()) {
+        Some(message) => excerpt(&format!("{name}: {message}")),
+        None => name.to_owned(),
+    };
+    Some(VolumeResizeError { stage, text })
 }
 
 /// Why the API server rejects a larger request. If PVCs differ, the last of these counts.
@@ -206,4 +245,46 @@ pub enum VolumeGrowthRejection {
     Class,
     /// A quota, a `LimitRange` or another rule, which may reject a new PVC of that size too.
     Policy,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_error_of_the_present_stage_counts() {
+        use VolumeResizeStage::{FileSystem, Provider};
+        for (state, conditions, expected) in [
+            ("ControllerResizeInProgress", "Resizing", None),
+            (
+                "ControllerResizeInProgress",
+                "Resizing ControllerResizeError",
+                Some(Provider),
+            ),
+            ("", "ControllerResizeError", Some(Provider)),
+            ("ControllerResizeFailed", "", Some(Provider)),
+            (
+                "NodeResizePending",
+                "ControllerResizeError FileSystemResizePending",
+                None,
+            ),
+            ("", "ControllerResizeError FileSystemResizePending", None),
+            ("NodeResizeInProgress", "NodeResizeError", Some(FileSystem)),
+            ("NodeResizeInfeasible", "ControllerResizeError", Some(FileSystem)),
+        ] {
+            let kinds = conditions.split_whitespace();
+            let conditions: Vec<_> = kinds
+                .map(|kind| json!({"type": kind, "status": "True"}))
+                .collect();
+            let status = json!({"allocatedResourceStatuses": {"storage": state}, "conditions": conditions});
+            let claim = serde_json::from_value(json!({"status": status})).unwrap();
+            assert_eq!(
+                resize_error(&claim).map(|error| error.stage),
+                expected,
+                "{status}"
+            );
+        }
+    }
 }

@@ -1,8 +1,9 @@
 //! Problems of a pod's containers.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use raftlog_process::exit::{FAILED, USAGE};
 
 use super::memory::oom_message;
 use crate::text::excerpt;
@@ -47,10 +48,22 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
         message => message.unwrap_or_default(),
     };
     Some(PodProblem {
-        message: excerpt(&format!("container {}: {message}", status.name)),
+        message: excerpt(&format!("container {}: {message}", status.name))
+            + field_hint(&status.name, message),
         reason,
         of_container: !passing,
     })
+}
+
+/// The addition to the error of a container that names a flag, for users who can only edit the spec.
+fn field_hint(container: &str, error: &str) -> &'static str {
+    match container {
+        "replicator" if error.contains("--executor") => {
+            "; --executor is spec.replicator.executor: name the previous executor there, or write none: {} to end it"
+        }
+        "replicator" if error.contains("--retain") => "; the --retain flags are spec.replicator.retention",
+        _ => "",
+    }
 }
 
 /// The latest termination of the container.
@@ -63,10 +76,14 @@ pub(super) fn last_termination(status: &ContainerStatus) -> Option<&ContainerSta
 pub(in crate::controller) fn cause_of_end(container: &str, end: &ContainerStateTerminated) -> Option<String> {
     oom_message(container, end).or_else(|| {
         let lines = end.message.as_deref()?.lines();
-        lines
-            .map(str::trim)
-            .rfind(|line| !line.is_empty())
-            .map(str::to_owned)
+        let last = lines.map(str::trim).rfind(|line| !line.is_empty())?;
+        // These containers log the errors of executors and handlers, which may quote operations. Only an exit of their own accord ends
+        // their output with an error of their own.
+        let logs_operations = ["node", "replicator", "deliver"].contains(&container);
+        if logs_operations && ![FAILED, USAGE].map(i32::from).contains(&end.exit_code) {
+            return Some(format!("ended with exit code {}: see its log", end.exit_code));
+        }
+        Some(last.to_owned())
     })
 }
 
@@ -91,10 +108,19 @@ mod tests {
                 "container replicator: was killed for lack of memory (OOMKilled): raise the memory limit and request in \
                  spec.resources.replicator",
             ),
+            (
+                json!({"exitCode": 137, "message": "operation 7 fails: a secret"}),
+                "container replicator: ended with exit code 137: see its log",
+            ),
             (json!({"exitCode": 2}), "container replicator: back-off 10s"),
             (
                 json!({"exitCode": 2, "message": "starts\nunexpected argument '--http-ca'\n"}),
                 "container replicator: unexpected argument '--http-ca'",
+            ),
+            (
+                json!({"exitCode": 2, "message": "give --executor"}),
+                "container replicator: give --executor; --executor is spec.replicator.executor: name the previous executor there, or \
+                 write none: {} to end it",
             ),
         ] {
             let status = json!({

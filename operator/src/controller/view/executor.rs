@@ -1,10 +1,12 @@
 //! The failure of a pod's executor, as its replicator and the container of its state machine report it.
+//!
+//! The error of an executor may quote an operation, and whoever reads Kubernetes objects need not have the permission `read`. So the
+//! operator only says where to find it.
 
 use raftlog_health::member;
 use raftlog_proto::v1::NodeStatus;
 
 use super::pod::ObservedKubePod;
-use crate::text::excerpt;
 
 /// The state of an executor that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,8 +28,8 @@ pub struct PodExecutorFailure {
     pub kind: String,
     /// The operation that fails; 0 if the failure concerns no single operation.
     pub index: u64,
-    /// One line.
-    pub message: String,
+    /// How the container of the state machine has ended; none if it runs.
+    pub cause: Option<String>,
     /// Failed attempts in a row.
     pub attempts: u64,
 }
@@ -53,7 +55,7 @@ pub fn failure(pod: &ObservedKubePod) -> Option<PodExecutorFailure> {
             state: ExecutorFailureState::ContainerDown(problem.reason.clone()),
             kind: "state-machine".into(),
             index,
-            message: problem.message.clone(),
+            cause: Some(problem.message.clone()),
             attempts,
         });
     }
@@ -73,9 +75,25 @@ pub fn failure(pod: &ObservedKubePod) -> Option<PodExecutorFailure> {
         },
         kind: executor.map_or_else(String::new, |executor| executor.kind.clone()),
         index,
-        message: failure.map_or_else(String::new, |failure| excerpt(&failure.message)),
+        cause: None,
         attempts,
     })
+}
+
+/// Says where the error of a pod's executor is.
+pub fn pointer_to_error(pod: &str) -> String {
+    format!("run kubectl logs {pod} --container replicator for the error")
+}
+
+/// The status without the error of a snapshot, which may be that of the state machine, and which the node repeats in its `reason`.
+pub(super) fn without_snapshot_error(mut status: NodeStatus) -> NodeStatus {
+    if let Some(failure) = &mut status.snapshot_failure
+        && !failure.message.is_empty()
+    {
+        let error = std::mem::take(&mut failure.message);
+        status.reason = status.reason.replace(&error, "see its log");
+    }
+    status
 }
 
 /// Whether the pod's replicator is connected and its state machine, if any, is ready.
@@ -88,4 +106,28 @@ pub fn can_execute(pod: &ObservedKubePod) -> bool {
 fn next_operation(status: &NodeStatus) -> Option<u64> {
     let executed = status.replicator.as_ref()?.executed_index;
     (executed < status.commit_index).then(|| executed.saturating_add(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_proto::v1::SnapshotFailure;
+
+    use super::*;
+
+    #[test]
+    fn the_error_of_a_snapshot_is_also_removed_from_the_reason() {
+        let status = NodeStatus {
+            reason: "no leader; its snapshots fail after 3 attempts: a secret".into(),
+            snapshot_failure: Some(SnapshotFailure {
+                message: "a secret".into(),
+                attempts: 3,
+            }),
+            ..NodeStatus::default()
+        };
+        let shown = format!("{:?}", without_snapshot_error(status));
+        assert!(
+            !shown.contains("secret") && shown.contains("no leader"),
+            "{shown}"
+        );
+    }
 }

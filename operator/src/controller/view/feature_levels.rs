@@ -6,7 +6,7 @@ use raftlog_proto::v1::NodeStatus;
 use super::ObservedRaftCluster;
 use super::raft::hex;
 use crate::crd::status::ClusterImages;
-use crate::resources::feature_levels::{FIRST, KnownFeatureLevels, MemberContainerKind};
+use crate::resources::feature_levels::{KnownFeatureLevels, MemberContainerKind};
 use crate::resources::pod;
 
 impl ObservedRaftCluster {
@@ -60,16 +60,11 @@ impl ObservedRaftCluster {
                 .pods
                 .values()
                 .filter(|pod| has_image(pod.revision.as_deref()));
-            let mut statuses = pods.filter_map(|pod| pod.node.as_ref());
+            let statuses = pods.filter_map(|pod| pod.node.as_ref());
             // After a tag has moved, pods with the same image name may run different versions. The highest level counts.
-            let reported = statuses.clone().filter_map(|status| highest(container, status));
+            let reported = statuses.filter_map(|status| highest(container, status));
             if let Some(level) = reported.max() {
                 levels.record(container, image, level);
-            } else if levels.of(container, image).is_none()
-                && statuses.any(|status| status.feature_level_max == FIRST)
-            {
-                // An old node does not report the level of its replicator, which counts as old until a newer node does.
-                levels.record(container, image, FIRST);
             }
         }
     }

@@ -3,7 +3,7 @@
 //! A kubelet updates mounted files every 60 to 90 seconds, and whenever their pod changes. So the operator changes an annotation. It does
 //! so twice, because the kubelet may learn of the first change of the pod before it learns of the new files.
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 
 /// Time between the two changes.
 const SECOND_AFTER_SECONDS: i64 = 2;

@@ -1,7 +1,7 @@
 //! Containers that were killed for lack of memory. Their logs do not say so, and they may run again a second later.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::container::{last_termination, seconds_since};

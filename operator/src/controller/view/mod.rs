@@ -7,6 +7,7 @@ mod feature_levels;
 pub mod files;
 mod history;
 pub mod memory;
+pub mod node_readiness;
 pub mod observer;
 pub mod pod;
 pub mod raft;
@@ -19,7 +20,7 @@ pub mod tls;
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use self::claim::{ObservedVolumeClaim, VolumeGrowthRejection};
@@ -34,6 +35,7 @@ use crate::controller::observe::archiver::ObservedArchiveState;
 use crate::controller::observe::missing_pods::PodCreationError;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{ClusterImages, MemberStatus, RaftClusterStatus};
+use crate::resources::access::{AccessDefault, StoredAccessFile};
 use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::hibernation::{self, HibernationPhase};
 use crate::resources::pod_defaults::PodDefaultsVersion;
@@ -64,6 +66,12 @@ pub struct ObservedRaftCluster {
     pub certificates: Option<ClusterCertificates>,
     /// The digest of the certificates and access rules that are stored for pods; none if there are none.
     pub files: Option<String>,
+    /// The access file that is stored for pods, if any.
+    pub stored_access: Option<StoredAccessFile>,
+    /// The default with which the spec was completed; none before that.
+    pub access_default: Option<AccessDefault>,
+    /// Whether no client can authenticate, while the spec as it was written does not say what anonymous clients may do.
+    pub admits_nobody: bool,
     /// Whether the pods that run apply the wanted access rules, by node number.
     pub access: BTreeMap<u32, AccessRulesRolloutState>,
     /// Why pods of the StatefulSet are not created, if some have been missing for a while.

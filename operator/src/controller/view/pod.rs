@@ -1,12 +1,13 @@
 //! A pod, and the problems that keep it from running.
 
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::container::{PodProblem, container_problem, seconds_since};
+use super::executor::without_snapshot_error;
 use super::files::PodFilesDigestAnnotation;
 use super::restore::RestoreContainerOutcome;
 use super::state_machine::ObservedStateMachineContainer;
@@ -65,13 +66,15 @@ pub struct ObservedKubePod {
     pub is_blocked_by_cordon: bool,
     /// Whether its node's container has passed its startup probe.
     pub started: bool,
-    /// Why its node or its replicator does not run.
+    /// The time for which this operator has known that its node reports itself ready; none while it does not.
+    pub node_ready_seconds: Option<u64>,
+    /// Why its node or its replicator does not run, or why they do not work together.
     pub problem: Option<PodProblem>,
     /// Its container for a state machine, if any.
     pub state_machine: Option<ObservedStateMachineContainer>,
     /// The status of its node, if that responds.
     pub node: Option<NodeStatus>,
-    /// TLS as its node reports it; none for an earlier version.
+    /// TLS as its node reports it, if that responds.
     pub tls: Option<NodeTlsReport>,
     /// Whether its node has not responded for a while. This is false in a new task, which has not tried for long enough yet.
     pub unreachable: bool,
@@ -96,7 +99,7 @@ impl ObservedKubePod {
         let unready_since = ready_condition.and_then(|condition| condition.last_transition_time.as_ref());
         let problem = problem(pod, age_seconds);
         let (node, unreachable) = match report {
-            LatestNodeStatusReport::Status(status) => (Some(*status), false),
+            LatestNodeStatusReport::Status(status) => (Some(without_snapshot_error(*status)), false),
             LatestNodeStatusReport::Pending => (None, ip.is_none() || problem.is_some()),
             LatestNodeStatusReport::Unreachable => (None, true),
         };
@@ -126,9 +129,11 @@ impl ObservedKubePod {
             overdue_seconds: seconds_since(pod.metadata.deletion_timestamp.as_ref(), now),
             kube_node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
             is_blocked_by_cordon: conditions.iter().any(names_cordon),
-            started: node_started(pod),
+            // The startup probe does not depend on a leader.
+            started: node_container(pod).is_some_and(|container| container.started == Some(true)),
+            node_ready_seconds: None,
             problem,
-            state_machine: ObservedStateMachineContainer::new(pod, age_seconds, now),
+            state_machine: ObservedStateMachineContainer::new(pod, node.as_ref(), age_seconds, now),
             tls: node.as_ref().and_then(tls_report),
             node,
             unreachable,
@@ -178,14 +183,9 @@ impl ObservedKubePod {
     }
 }
 
-/// Whether the node's container has passed its startup probe, which does not depend on a leader.
-fn node_started(pod: &Pod) -> bool {
-    let statuses = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.container_statuses.as_deref());
-    let mut statuses = statuses.unwrap_or_default().iter();
-    statuses.any(|status| status.name == "node" && status.started == Some(true))
+fn node_container(pod: &Pod) -> Option<&ContainerStatus> {
+    let mut statuses = pod.status.as_ref()?.container_statuses.iter().flatten();
+    statuses.find(|status| status.name == "node")
 }
 
 fn names_cordon(condition: &PodCondition) -> bool {
@@ -198,8 +198,7 @@ fn names_cordon(condition: &PodCondition) -> bool {
 }
 
 fn copy_of(pod: &Pod) -> Option<NamespacedRaftClusterName> {
-    let mut statuses = pod.status.as_ref()?.container_statuses.iter().flatten();
-    let node = statuses.find(|status| status.name == "node")?;
+    let node = node_container(pod)?;
     let mut states = node.state.iter().chain(&node.last_state);
     let end = states.find_map(|state| state.terminated.as_ref())?;
     let report: serde_json::Value = serde_json::from_str(end.message.as_ref()?).ok()?;

@@ -18,7 +18,6 @@ use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tonic::Code;
 
 use super::pod::ObservedKubePod;
 use super::restarts::{FirstDivergenceCheckState, PodRestartProgress, has_executed};
@@ -193,6 +192,10 @@ impl DivergenceMonitor {
         let replicators: BTreeMap<_, _> = replicators.collect();
         let executed = replicators.iter().map(|(node, (_, executed))| (*node, *executed));
         let from_index = self.progress.next(executed)?;
+        let replicators: BTreeMap<_, _> = replicators
+            .into_iter()
+            .map(|(node, (address, _))| (node, address))
+            .collect();
         (replicators.len() > 1).then_some(DivergenceCheckRequest {
             cluster_id: leader.cluster_id,
             from_index,
@@ -239,8 +242,8 @@ struct DivergenceCheckRequest {
     from_index: u64,
     /// Node numbers of all members.
     members: Vec<u32>,
-    /// Replicators that can be queried and the last operation that each has executed, by node number.
-    replicators: BTreeMap<u32, (SocketAddr, u64)>,
+    /// Replicators that can be queried, by node number.
+    replicators: BTreeMap<u32, SocketAddr>,
 }
 
 /// A comparison that has ended.
@@ -250,20 +253,19 @@ struct FinishedDivergenceCheck {
     executed: BTreeMap<u32, u64>,
 }
 
-/// The hashes of a replicator's results. Results are unknown to replicators of earlier versions.
+/// The hashes of a replicator's results.
 async fn fetch_result_hashes(
     dialer: &PodDialer,
     replicator: SocketAddr,
     from_index: u64,
-) -> anyhow::Result<Option<GetResultHashesResponse>> {
+) -> anyhow::Result<GetResultHashesResponse> {
     let response = async {
         let mut client = ResultLogClient::new(dialer.connect_to(replicator).await?);
         match client
             .get_result_hashes(GetResultHashesRequest { from_index })
             .await
         {
-            Ok(response) => Ok(Some(response.into_inner())),
-            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(anyhow!("{replicator}: {}", status.message())),
         }
     };
@@ -283,21 +285,18 @@ async fn compare(
         members,
         replicators,
     } = question;
-    let calls = replicators.iter().map(async |(node, (address, executed))| {
+    let calls = replicators.iter().map(async |(node, address)| {
         let response = fetch_result_hashes(&dialer, *address, from_index).await;
-        (*node, *executed, response)
+        (*node, response)
     });
     let mut blocker = None;
     let mut executed = BTreeMap::new();
     let mut responses = Vec::new();
-    for (node, executed_before, response) in join_all(calls).await {
+    for (node, response) in join_all(calls).await {
         match response {
-            Ok(Some(response)) => {
+            Ok(response) => {
                 executed.insert(node, response.executed_index);
                 responses.push(response);
-            }
-            Ok(None) => {
-                executed.insert(node, executed_before);
             }
             Err(error) => {
                 tracing::debug!("cannot compare the results of node {node}: {error:#}");
@@ -403,7 +402,7 @@ mod tests {
             question.map_or_else(Vec::new, |question| {
                 assert_eq!((question.cluster_id, question.members.len()), (CLUSTER_ID, 3));
                 let replicators = question.replicators.values();
-                replicators.map(|(address, _)| address.to_string()).collect()
+                replicators.map(ToString::to_string).collect()
             })
         };
         assert_eq!(
@@ -455,10 +454,8 @@ mod tests {
             &self,
             request: Request<GetResultHashesRequest>,
         ) -> Result<Response<GetResultHashesResponse>, Status> {
-            match self.last_result {
-                0 => return Err(Status::unimplemented("an earlier version")),
-                REJECTS => return Err(Status::permission_denied("you may not read")),
-                _ => {}
+            if self.last_result == REJECTS {
+                return Err(Status::permission_denied("you may not read"));
             }
             assert_eq!(request.into_inner().from_index, 5);
             Ok(Response::new(GetResultHashesResponse {
@@ -488,14 +485,13 @@ mod tests {
         for (last_results, label, minority, is_complete) in [
             ([2, 2, 2], "equal", &[][..], true),
             ([2, 2, 9], "different", &[3], true),
-            ([2, 2, 0], "equal", &[], false),
-            ([2, 0, 0], "unknown", &[], false),
             ([2, 2, REJECTS], "equal", &[], false),
+            ([2, REJECTS, REJECTS], "unknown", &[], false),
             ([REJECTS; 3], "unknown", &[], false),
         ] {
             let mut replicators = BTreeMap::new();
             for (node, last_result) in (1..).zip(last_results) {
-                replicators.insert(node, (serve(node, last_result).await, 6));
+                replicators.insert(node, serve(node, last_result).await);
             }
             let shared = DivergenceCheckLimiter::new(Family::default());
             let question = DivergenceCheckRequest {
@@ -513,7 +509,7 @@ mod tests {
             let answers = (1..=3).filter(|node| last_results[node - 1] != REJECTS);
             let executed = answers.map(|node| (u32::try_from(node).unwrap(), 6));
             assert_eq!(compared.executed, executed.collect());
-            let is_rejected = last_results == [REJECTS; 3];
+            let is_rejected = label == "unknown";
             let blocker = results.blocker.unwrap_or_default();
             assert_eq!(blocker.contains("may not read"), is_rejected, "{blocker}");
             let label = DivergenceCheckResultLabel { result: label };

@@ -1,7 +1,8 @@
 //! The container of a pod's state machine, as the kubelet reports it. Its node serves whether the container runs or not.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
+use k8s_openapi::jiff::Timestamp;
+use raftlog_proto::v1::NodeStatus;
 
 use super::container::{PodProblem, container_problem, last_termination, seconds_since};
 use super::memory::OOM_KILLED;
@@ -29,8 +30,13 @@ pub struct ObservedStateMachineContainer {
 }
 
 impl ObservedStateMachineContainer {
-    /// The view of the pod's container, if any.
-    pub(super) fn new(pod: &Pod, age_seconds: i64, now: Timestamp) -> Option<Self> {
+    /// The view of the pod's container, if any. `node` is the status of the pod's node.
+    pub(super) fn new(
+        pod: &Pod,
+        node: Option<&NodeStatus>,
+        age_seconds: i64,
+        now: Timestamp,
+    ) -> Option<Self> {
         let statuses = pod.status.as_ref()?.container_statuses.as_deref()?;
         let status = statuses.iter().find(|status| status.name == NAME)?;
         let mut others = statuses.iter().filter(|status| status.name != NAME);
@@ -43,7 +49,7 @@ impl ObservedStateMachineContainer {
             restarts: status.restart_count,
             runs_seconds: running.map(|running| seconds_since(running.started_at.as_ref(), now)),
             ended_seconds: ended.map(|ended| seconds_since(ended.finished_at.as_ref(), now)),
-            problem: problem(status, age_seconds),
+            problem: problem(status, node, age_seconds),
         })
     }
 
@@ -57,7 +63,7 @@ impl ObservedStateMachineContainer {
 }
 
 /// Why it does not run. After a crash, its exit says more than the message that Kubernetes delays the next start.
-fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<PodProblem> {
+fn problem(status: &ContainerStatus, node: Option<&NodeStatus>, age_seconds: i64) -> Option<PodProblem> {
     const BACK_OFF: &str = "CrashLoopBackOff";
     let ends = status
         .state
@@ -68,14 +74,14 @@ fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<PodProblem> {
     match last_termination(status).filter(|_| crashes) {
         Some(end) => Some(PodProblem {
             reason: BACK_OFF.into(),
-            message: excerpt(&format!("container {NAME}: {}", describe(status, end))),
+            message: excerpt(&format!("container {NAME}: {}", describe(status, end, node))),
             of_container: true,
         }),
         None => waits,
     }
 }
 
-fn describe(status: &ContainerStatus, end: &ContainerStateTerminated) -> String {
+fn describe(status: &ContainerStatus, end: &ContainerStateTerminated, node: Option<&NodeStatus>) -> String {
     let how = match (end.signal, end.reason.as_deref()) {
         (Some(signal), _) => format!("ended by signal {signal}"),
         (None, Some(OOM_KILLED)) => "was killed, as it used more memory than its limit".to_owned(),
@@ -89,7 +95,14 @@ fn describe(status: &ContainerStatus, end: &ContainerStateTerminated) -> String 
         1 => ", restarted once".to_owned(),
         count => format!(", restarted {count} times"),
     };
-    match end.message.as_deref().map(output_tail) {
+    // Its output may quote an operation, unless there has never been one.
+    let has_no_operations = node.is_some_and(|node| node.ready && node.commit_index == 0);
+    match end
+        .message
+        .as_deref()
+        .filter(|_| has_no_operations)
+        .map(output_tail)
+    {
         Some(words) if !words.is_empty() => format!("{how}{restarts}: {words}"),
         _ => format!("{how}{restarts}"),
     }
@@ -120,6 +133,22 @@ mod tests {
     const NOW: i64 = 1_000_000_100;
 
     fn view(machine: &Value, others_ready: bool) -> ObservedStateMachineContainer {
+        view_beside(machine, others_ready, Some(&ready_node(0)))
+    }
+
+    fn ready_node(commit_index: u64) -> NodeStatus {
+        NodeStatus {
+            ready: true,
+            commit_index,
+            ..NodeStatus::default()
+        }
+    }
+
+    fn view_beside(
+        machine: &Value,
+        others_ready: bool,
+        node: Option<&NodeStatus>,
+    ) -> ObservedStateMachineContainer {
         let status = |name: &str, ready: bool| json!({"name": name, "image": "x", "imageID": "", "ready": ready, "restartCount": 0});
         let mut own = status(NAME, false);
         own.as_object_mut()
@@ -130,7 +159,7 @@ mod tests {
             "status": {"containerStatuses": [status("node", others_ready), status("replicator", true), own]},
         });
         let now = Timestamp::from_second(NOW).unwrap();
-        ObservedStateMachineContainer::new(&serde_json::from_value(pod).unwrap(), 100, now).unwrap()
+        ObservedStateMachineContainer::new(&serde_json::from_value(pod).unwrap(), node, 100, now).unwrap()
     }
 
     fn at(seconds_ago: i64) -> String {
@@ -146,6 +175,7 @@ mod tests {
         ] {
             let view = ObservedStateMachineContainer::new(
                 &serde_json::from_value(pod).unwrap(),
+                None,
                 0,
                 Timestamp::UNIX_EPOCH,
             );
@@ -219,6 +249,15 @@ mod tests {
                 problem.message
             );
             assert!(problem.of_container && view.runs_seconds.is_none());
+        }
+    }
+
+    #[test]
+    fn output_that_may_quote_an_operation_is_left_out() {
+        let machine = json!({"state": {"terminated": {"exitCode": 1, "message": "cannot apply a secret"}}});
+        for node in [Some(ready_node(1)), Some(NodeStatus::default()), None] {
+            let problem = view_beside(&machine, true, node.as_ref()).problem.unwrap();
+            assert_eq!(problem.message, "container state-machine: ended with exit code 1");
         }
     }
 

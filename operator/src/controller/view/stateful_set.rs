@@ -65,7 +65,7 @@ impl ObservedStatefulSet {
                 .and_then(revision)
                 .map(str::to_owned),
             home: body.pointer("/spec/template").and_then(home::of_template),
-            images: body.pointer("/spec/template").map(images_of).unwrap_or_default(),
+            images: body.pointer("/spec/template").map_or_default(images_of),
             pod_defaults: PodDefaultsVersion::of_stateful_set(body),
             has_certificates: body.pointer("/spec/template").is_some_and(has_certificates),
             restarted_at: body

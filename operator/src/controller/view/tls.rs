@@ -9,7 +9,7 @@ use crate::ca::{CaAndNodeCertificates, MemberTlsState, NodeTlsReport, UnixSecond
 use crate::crd::RaftCluster;
 use crate::crd::tls::{ClientTlsSpec, PeerTlsSpec};
 
-/// TLS as the node reports it; none for a node of a version that does not know TLS.
+/// TLS as the node reports it; none for a mode that the operator does not know.
 pub fn tls_report(status: &NodeStatus) -> Option<NodeTlsReport> {
     Some(NodeTlsReport {
         peers: mode::parse(&status.tls_peers)?,
@@ -49,13 +49,7 @@ impl ClusterCertificates {
 
 /// The wanted mode between nodes.
 pub fn target_mode(cluster: &RaftCluster) -> TlsMode {
-    cluster
-        .spec
-        .tls
-        .as_ref()
-        .map(|tls| tls.peers)
-        .unwrap_or_default()
-        .into()
+    cluster.spec.tls.as_ref().map_or_default(|tls| tls.peers).into()
 }
 
 /// Whether the cluster needs a certificate of the operator: nodes refuse to start without it, unless all modes are off.
@@ -84,7 +78,6 @@ pub fn members(
         MemberTlsState {
             votes: voter.is_some(),
             runs: is_live || pod.is_some_and(|pod| !pod.is_down()),
-            responds: pod.is_some_and(|pod| pod.node.is_some()),
             tls: pod.and_then(|pod| pod.tls.clone()),
         }
     };

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use redb::{
@@ -29,7 +30,9 @@ pub(crate) struct Store {
 impl Store {
     /// Opens the database in a directory, or creates it.
     pub(crate) fn open(directory: &Path) -> Result<Self, Failed> {
-        fs::create_dir_all(directory)?;
+        // The state comes from events, so other users of the host do not get it.
+        let mut builder = fs::DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(directory)?;
         let mut store = Self {
             directory: directory.to_owned(),
             database: None,

@@ -33,7 +33,7 @@ var (
 func (c call) consume(ctx context.Context) (object, error) {
 	var warnings lines
 	logger := raftlog.WithLogger(slog.New(slog.NewTextHandler(&warnings, nil)))
-	client, err := raftlog.New(cmp.Or(c.Address, os.Args[1]), raftlog.WithTimeout(2*time.Second), logger)
+	client, err := connect(cmp.Or(c.Address, os.Args[1]), raftlog.WithTimeout(2*time.Second), logger)
 	if err != nil {
 		return nil, err
 	}
@@ -53,8 +53,10 @@ func (c call) consume(ctx context.Context) (object, error) {
 	if c.MaxLeases != nil {
 		settings.MaxLeases = cmp.Or(*c.MaxLeases, -1)
 	}
-	drain := raftlog.WithDrain(time.Duration(c.DrainMs) * time.Millisecond)
-	options := []raftlog.ConsumeOption{raftlog.WithConcurrency(c.Concurrency), drain}
+	options := []raftlog.ConsumeOption{raftlog.WithConcurrency(c.Concurrency)}
+	if !c.DefaultDrain {
+		options = append(options, raftlog.WithDrain(time.Duration(c.DrainMs)*time.Millisecond))
+	}
 	if c.DelayMs != nil {
 		options = append(options, raftlog.WithDelay(time.Duration(*c.DelayMs)*time.Millisecond))
 	}
@@ -77,6 +79,9 @@ func (l *lines) Write(line []byte) (int, error) {
 }
 
 func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
+	if string(d.Data) == "marked" {
+		d.MarkDone()
+	}
 	h := handler{make(chan string, 1), make(chan struct{})}
 	number := lastHandler.Add(1)
 	handlers.Store(number, h)
@@ -99,6 +104,9 @@ func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
 		err := errors.New(text)
 		switch outcome, _, _ := strings.Cut(text, " "); outcome {
 		case "ack":
+			return nil
+		case "done":
+			d.MarkDone()
 			return nil
 		case "park":
 			return raftlog.Park(err)

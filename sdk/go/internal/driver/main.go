@@ -41,6 +41,7 @@ type call struct {
 	Update, Stubborn               bool
 	AttemptTimeoutMs               int64  `json:"attempt_timeout_ms"`
 	DrainMs                        int64  `json:"drain_ms"`
+	DefaultDrain                   bool   `json:"default_drain"`
 	DelayMs                        *int64 `json:"delay_ms"`
 	MaxLeases                      *int32 `json:"max_leases"`
 	MaxRate                        string `json:"max_rate"`
@@ -51,11 +52,18 @@ type call struct {
 
 type object = map[string]any
 
+// connect creates a client. An empty name of a file is the same as none.
+func connect(addresses string, options ...raftlog.Option) (*raftlog.Client, error) {
+	ca := raftlog.WithCAFile(os.Getenv("DRIVER_CA_FILE"))
+	token := raftlog.WithTokenFile(os.Getenv("DRIVER_TOKEN_FILE"))
+	return raftlog.New(addresses, append(options, ca, token)...)
+}
+
 func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: driver ADDRESS[,ADDRESS...]")
 	}
-	client, err := raftlog.New(os.Args[1])
+	client, err := connect(os.Args[1])
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -147,7 +155,7 @@ func (c call) batches(ctx context.Context, client *raftlog.Client, selection raf
 		}
 		batches = append(batches, describe(batch.Operations))
 		if count += len(batch.Operations); count >= c.Count {
-			return object{"batches": batches, "resume_token": batch.ResumeToken}, nil
+			return object{"batches": batches, "resume_token": batch.ResumeToken, "through": batch.SearchedThrough}, nil
 		}
 	}
 	return nil, errors.New("the watch has ended")

@@ -117,7 +117,7 @@ func (c *Cluster) run(binary string, member int, more []string, flags ...string)
 	var log strings.Builder
 	command.Stderr = &log
 	// No variable of the host configures the servers.
-	command.Env = []string{}
+	command.Env = []string{"RAFT_THROWAWAY_CLUSTER=true"}
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
 		c.t.Fatal(err)
@@ -150,12 +150,12 @@ func (c *Cluster) Freeze(member int) {
 	}
 }
 
-// Leader waits for a leader at feature level 4.
+// Leader waits for a leader that serves clients.
 func (c *Cluster) Leader() (leader int) {
 	c.t.Helper()
-	Eventually(c.t, "a leader at feature level 4", func() bool {
+	Eventually(c.t, "a leader at feature level 6 or higher", func() bool {
 		for leader = range c.Addresses {
-			if status := c.Status(leader); status.GetRole() == raftlogv1.Role_ROLE_LEADER && status.GetFeatureLevel() >= 4 {
+			if status := c.Status(leader); status.GetRole() == raftlogv1.Role_ROLE_LEADER && status.GetFeatureLevel() >= 6 {
 				return true
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -23,8 +22,6 @@ type headers = map[string]string
 const parent = "00-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa-bbbbbbbbbbbbbbbb-01"
 
 var (
-	// isOld says that RAFTCTL is of version 0.3.0.
-	isOld      = os.Getenv("RAFT_TEST_LEVEL_4") != ""
 	tracer     = trace.NewTracerProvider().Tracer("test")
 	propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 	whole      = headers{"traceparent": parent, "tracestate": "shop=1"}
@@ -70,16 +67,12 @@ func many(count int) headers {
 
 func TestAnAppendStoresWhatFits(t *testing.T) {
 	client, _ := start(t, raftlog.WithTraces(propagator))
-	full := many(32)
-	if isOld {
-		full = many(16)
-	}
 	for _, c := range []struct{ given, added headers }{
 		{headers{"type": "paid"}, whole},
 		{headers{"traceparent": "mine"}, nil},
 		{headers{"long": strings.Repeat("ü", 2046)}, nil},
-		{many(15), headers{"traceparent": parent}},
-		{full, nil},
+		{many(31), headers{"traceparent": parent}},
+		{many(32), nil},
 	} {
 		want := maps.Clone(c.given)
 		receipt := must(client.Append(incoming, operation("a", c.given)))
@@ -96,11 +89,7 @@ func TestAKeyIsRepeatedFromAnotherSpan(t *testing.T) {
 	first := must(client.Append(incoming, operation("a", nil), key))
 	retry, _ := tracer.Start(incoming, "retry")
 	equal(t, must(client.Append(retry, operation("a", nil), key)).FirstIndex, first.FirstIndex)
-	want := whole
-	if isOld {
-		want = nil
-	}
-	equal(t, stored(client, first), want)
+	equal(t, stored(client, first), whole)
 }
 
 func TestEachHandlerContinuesTheTraceOfItsOperation(t *testing.T) {

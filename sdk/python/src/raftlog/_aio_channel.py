@@ -115,9 +115,6 @@ class AioStream:
                 await call.initial_metadata()
                 self.has_begun = True
             message = await call.read()
-        except StopAsyncIteration:
-            # Old versions of grpcio end a stream in this way if it has an interceptor.
-            return None
         except grpc.aio.AioRpcError as error:
             return _status(error)
         except asyncio.CancelledError:

@@ -20,7 +20,6 @@ from ._errors import (
 )
 from ._loop import sleep
 from ._retry import TIMED_OUT, Attempts, Failure
-from ._schedules import explain_missing_schedules
 from ._types import Appended, NewOperation, to_bytes
 from .v1.operations_pb2 import AppendSubmission
 
@@ -128,7 +127,6 @@ async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Ap
                 may_reopen = False
                 delay = 0
         if delay is None:
-            failure = explain_missing_schedules(submission.message, failure)
             raise _error(failure, failure.reason, may_have_appended, committed)
         await sleep(loop, min(delay, submission.deadline - loop.time()))
         needed = ATTEMPT_MIN if may_have_appended else max(ATTEMPT_MIN, min(delay, REJECTED_ATTEMPT_MIN))

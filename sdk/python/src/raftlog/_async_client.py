@@ -21,7 +21,7 @@ from ._schedules import PendingSchedule, SchedulePage
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._traces import Traces
 from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage, to_time
-from ._worker import Stop, Worker
+from ._worker import DRAIN, Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
 
@@ -29,8 +29,10 @@ class AsyncClient:
     """A client of a cluster, for tasks of asyncio. Share it: concurrent appends share requests.
 
     `addresses` are client ports of nodes, as `HOST:PORT` or `HOST:PORT..PORT`, in a list or separated by commas. One is
-    enough. The client connects with its first call, and uses TLS if it has `credentials` or an address begins with
-    `https://`. `timeout` is the default time limit of a call, including its retries. Like every duration, it is a
+    enough. The client connects with its first call, and uses TLS if it has `credentials`, an address begins with
+    `https://`, or its pod has the volume that `Credentials` describes.
+
+    `timeout` is the default time limit of a call, including its retries. Like every duration, it is a
     number of seconds or a `timedelta`. `logger` gets the warnings about outages, handlers and credentials, in place of
     the logger `raftlog`.
 
@@ -104,8 +106,8 @@ class AsyncClient:
         message, size = _append.prepare(operations, conditions, idempotency_key)
         loop = running_loop()
         submission = Submission(message, size, wait, loop.time() + self._shared.limit(timeout))
-        if traces := self._traces:
-            return await traces.append(self._shared.sender(loop), submission, traces.current())
+        if self._traces:
+            self._traces.attach(submission)
         return await _append.append(self._shared.sender(loop), submission)
 
     async def read(
@@ -229,8 +231,8 @@ class AsyncClient:
         Give either `after`, or `at` with a time zone, up to ten years ahead. A past time fires at once. It replaces a
         pending schedule with the same subject and `name`, which has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`.
 
-        The other arguments and the errors are those of `append_all`. Conditions apply now, and not when it fires. The
-        cluster has to be an event store at feature level 6.
+        The other arguments and the errors are those of `append_all`. Conditions apply now, and not when it fires. No
+        member may have a retention cap.
         """
         setting = _schedules.scheduled(operation, name, after=after, at=at)
         appended = await self.append_all(
@@ -306,7 +308,7 @@ class AsyncClient:
         concurrency: int = 16,
         lease_operations: int = 64,
         stop: Stop | None = None,
-        drain: Duration = 0.0,
+        drain: Duration = DRAIN,
     ) -> None:
         """Declares a consumer, and calls `handler` for each of its operations, at least once.
 
@@ -318,7 +320,8 @@ class AsyncClient:
         runs on the event loop, and holds up all others while it blocks. A function with `yield` is a `TypeError`.
 
         Once `stop` is set, or the call is cancelled, no further operation begins. The handlers that run keep their
-        leases for `drain` seconds. Then the call cancels them, waits for them, and releases its leases.
+        leases for `drain` seconds. Then the call cancels them, waits for them, and releases its leases. The operation
+        of a cancelled handler comes again, also if that returns, unless it calls `Delivery.mark_done`.
 
         It outlasts outages, and logs warnings about them, about failed handlers and about lost leases. It raises an
         `Error` if the cluster refuses it, as with `NO_SUCH_CONSUMER`, `CONSUMER_DIFFERS` or `FORBIDDEN`.
@@ -383,7 +386,7 @@ class AsyncClient:
         return await _consumers.reset(self._cluster(), name, start, self._shared.limit(timeout))
 
     async def pause_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
-        """Gives no new leases until `resume_consumer`. Running leases finish. It needs feature level 5."""
+        """Gives no new leases until `resume_consumer`. Running leases finish."""
         return await _consumers.pause(self._cluster(), name, self._shared.limit(timeout))
 
     async def resume_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:

@@ -22,7 +22,7 @@ from ._shared import DEFAULT_TIMEOUT, Shared
 from ._thread_loop import Signal, ThreadLoop
 from ._traces import Traces
 from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage, to_time
-from ._worker import Stop, Worker
+from ._worker import DRAIN, Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
 # A call ends by its timeout. If its loop is blocked, the caller leaves it this much later.
@@ -48,8 +48,10 @@ class Client:
     """A client of a cluster, for any number of threads. Share it: concurrent appends share requests.
 
     `addresses` are client ports of nodes, as `HOST:PORT` or `HOST:PORT..PORT`, in a list or separated by commas. One is
-    enough. The client connects with its first call, and uses TLS if it has `credentials` or an address begins with
-    `https://`. `timeout` is the default time limit of a call, including its retries. Like every duration, it is a
+    enough. The client connects with its first call, and uses TLS if it has `credentials`, an address begins with
+    `https://`, or its pod has the volume that `Credentials` describes.
+
+    `timeout` is the default time limit of a call, including its retries. Like every duration, it is a
     number of seconds or a `timedelta`. `logger` gets the warnings about outages, handlers and credentials, in place of
     the logger `raftlog`.
 
@@ -151,9 +153,8 @@ class Client:
         message, size = _append.prepare(operations, conditions, idempotency_key)
         timeout = self._shared.limit(timeout)
         submission = Submission(message, size, wait, monotonic() + timeout)
-        if traces := self._traces:
-            context = traces.current()
-            return self._run(lambda sender: traces.append(sender, submission, context), timeout, appends=True)
+        if self._traces:
+            self._traces.attach(submission)
         return self._run(lambda sender: _append.append(sender, submission), timeout, appends=True)
 
     def read(
@@ -315,7 +316,7 @@ class Client:
         concurrency: int = 16,
         lease_operations: int = 64,
         stop: Stop | None = None,
-        drain: Duration = 0.0,
+        drain: Duration = DRAIN,
     ) -> None:
         """Runs a worker of a consumer until `stop` is set or Ctrl-C, see `AsyncClient.consume`.
 
@@ -326,7 +327,7 @@ class Client:
         worker = Worker(self._shared, declaration, handlers, concurrency, lease_operations, stop, drain)
         try:
             self._run(lambda sender: worker.run(sender.cluster.loop), self._shared.limit(None), reads=True)
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             worker.is_idle.wait()
             raise
 
@@ -390,7 +391,7 @@ class Client:
         return self._run(lambda sender: _consumers.reset(sender.cluster, name, start, limit), limit)
 
     def pause_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
-        """Gives no new leases until `resume_consumer`. Running leases finish. It needs feature level 5."""
+        """Gives no new leases until `resume_consumer`. Running leases finish."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.pause(sender.cluster, name, limit), limit)
 

@@ -9,8 +9,6 @@ from typing import Any, Protocol
 
 import grpc
 
-GRPC_VERSION = tuple(map(int, grpc.__version__.split(".")[:2]))
-
 Metadata = tuple[tuple[str, str], ...]
 Options = Sequence[tuple[str, int | str]]
 

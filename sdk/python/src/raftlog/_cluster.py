@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from google.protobuf.message import DecodeError, Message
 from grpc import StatusCode
 
-from . import _process
+from . import _handshakes, _process
 from ._channel import Status, Stream
 from ._connections import CONNECT_PATIENCE, GET_STATUS, Connection, Connections, outcome
 from ._credentials import Files, Identity
@@ -40,15 +40,14 @@ UNANSWERED = {StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.C
 # After these, a new connection to the same address may reach a better member, as through a Kubernetes Service.
 RECONNECT_REASONS = {"", "NO_LEADER", "NO_REPLICATOR", "STOPPING"}
 CLOSED = "the client is closed"
-# A node knows these methods and services only if it supports this feature level.
-FEATURE_LEVELS = {"Append": 3, "Consumers": 4, "PauseConsumer": 5, "ResumeConsumer": 5, "Redeliver": 5}
 
 
-def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], bool]:
-    """Returns each address as HOST:PORT, and whether any asks for TLS."""
+def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], set[str]]:
+    """Returns each address as HOST:PORT, and the prefixes `http://` and `https://` that occur."""
     texts = [given] if isinstance(given, str) else given
     items = [item.strip() for text in texts for item in text.split(",") if item.strip()]
     addresses: dict[str, None] = {}
+    schemes = set()
     for position, item in enumerate(items, 1):
         match = ADDRESS.fullmatch(item)
         ports = range(int(match[3]), int(match[4] or match[3]) + 1) if match else range(0)
@@ -56,9 +55,11 @@ def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], bool]:
             # The text may contain a password.
             raise ValueError(f"address {position} is not HOST:PORT or HOST:PORT..PORT, for example 127.0.0.1:5001")
         addresses.update((f"{match[2]}:{port}", None) for port in ports)
+        if match[1]:
+            schemes.add(match[1])
     if not 1 <= len(addresses) <= ADDRESSES_MAX:
         raise ValueError(f"a client needs 1 to {ADDRESSES_MAX} addresses, and got {len(addresses)}")
-    return list(addresses), any(item.startswith("https://") for item in items)
+    return list(addresses), schemes
 
 
 class Cluster:
@@ -123,7 +124,10 @@ class Cluster:
         answer = outcome(dial)
         self.leave(address)
         why = answer.message if isinstance(answer, Status) else "it closed the connection"
-        raise Failure(Kind.UNSENT, address, f"cannot connect: {why}")
+        refusal = _handshakes.refusal(why, address, self._files) if self._files else None
+        # After a connection, a refusal is rather a change of certificates in progress than a wrong setting.
+        is_final = refusal and not connections.has_connected and identity == self._identity()
+        raise Failure(Kind.NOT_A_NODE if is_final else Kind.UNSENT, address, f"cannot connect: {refusal or why}")
 
     async def call(
         self,
@@ -147,8 +151,6 @@ class Cluster:
             await self._wait(connection, answer, timeout + GRPC_DELAY_MAX, GET_STATUS if connection.is_bulk else None)
             return self._decode(connection, self._checked(connection, answer), response)
         except Failure as failure:
-            if failure.kind is Kind.NOT_A_NODE and (level := FEATURE_LEVELS.get(method) or FEATURE_LEVELS.get(service)):
-                failure = await self._too_old(connection, failure, level)
             raise self.failed(connection, failure) from None
         except Exception as error:
             raise self.failed(connection, unexpected(Kind.UNKNOWN, connection.address, error)) from None
@@ -245,16 +247,6 @@ class Cluster:
 
     async def status(self, connection: Connection) -> status_pb2.NodeStatus:
         return (await self.call(connection, "GetStatus", GetStatusRequest(), GetStatusResponse, ANSWER_LATE)).status
-
-    async def _too_old(self, connection: Connection, failure: Failure, level: int) -> Failure:
-        """A node that does not know a call keeps its cluster below the feature level of that call."""
-        with contextlib.suppress(Failure):
-            status = await self.status(connection)
-            # If the node knows that level, a gateway has answered.
-            if status.feature_level_max < level:
-                message = f"node {status.node} has a version without feature level {level}: upgrade all members"
-                return Failure(Kind.REFUSED, connection.address, message, "FEATURE_UNAVAILABLE")
-        return failure
 
     def failed(self, connection: Connection, failure: Failure) -> Failure:
         """Takes note of a failed attempt, and returns what it means for the call."""

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 
 from . import _process
-from ._channel import CANCELLED, GRPC_VERSION, Options, Status
+from ._channel import CANCELLED, Options, Status
 from ._credentials import Identity
 from ._loads import LoadBatcher
 from ._loop import Loop, Result, post, wait_any
@@ -37,8 +37,6 @@ OPTIONS: Options = [
     ("grpc.enable_retries", 0),
     ("grpc.enable_http_proxy", 0),
     ("grpc.service_config_disable_resolution", 1),
-    # Earlier versions give the first address of a name 20 seconds before they try the second.
-    *([("grpc.lb_policy_name", "round_robin")] if GRPC_VERSION < (1, 62) else []),
 ]
 
 
@@ -80,6 +78,7 @@ class Connections:
         self._server_name = server_name
         self._pid = os.getpid()
         self.is_closed = False
+        self.has_connected = False
         self.current: dict[tuple[str, bool], Connection] = {}
         # In the order of their beginning, each with the call that makes it connect.
         self.dials: dict[Connection, asyncio.Future[bytes | Status]] = {}
@@ -128,6 +127,7 @@ class Connections:
     def _dialled(self, connection: Connection, dial: asyncio.Future[bytes | Status]) -> None:
         del self.dials[connection]
         if connection.key not in self.current and not dial.cancelled() and connection.channel.is_ready():
+            self.has_connected = True
             if not self.is_closed:
                 self.current[connection.key] = connection
             for other, slower in self.dials.items():

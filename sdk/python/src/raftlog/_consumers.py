@@ -18,11 +18,9 @@ from ._query import ATTEMPT_MIN, ATTEMPTS
 from ._retry import PROMPT_RETRIES_MAX, TIMED_OUT, Attempts, Failure, Kind
 from ._types import Duration, to_micros, to_seconds
 from .v1 import consumers_pb2 as pb
-from .v1.operations_pb2 import GetStatusRequest, GetStatusResponse
 
 Start = Literal["first", "new"] | int | datetime
 ORDERS = {None: pb.CONSUMER_ORDER_UNSPECIFIED, "subject": pb.CONSUMER_ORDER_SUBJECT, "log": pb.CONSUMER_ORDER_LOG}
-LIMITS_FEATURE_LEVEL = 6
 # The words that follow "cannot" in an error.
 ACTIONS = {
     "DeclareConsumer": "declare the consumer",
@@ -38,7 +36,6 @@ ACTIONS = {
     "PauseConsumer": "pause the consumer",
     "ResumeConsumer": "resume the consumer",
     "Redeliver": "redeliver",
-    "GetStatus": "get the status",
 }
 CALLS_OF_RUNNING_WORKERS = {"Pull", "Acknowledge"}
 # A delay is rounded up to milliseconds, but not for the error of a float, which is beyond this decimal place.
@@ -77,22 +74,18 @@ class ConsumerSettings:
     owner: str | None = None
     """The client that may use the consumer, as in `Operation.submitter`: by default its creator."""
     attempt_timeout: Duration | None = None
-    """Fails an attempt whose handler takes longer, when its lease is next extended. The default, 0, means no limit.
-
-    A cluster below feature level 5 refuses a limit with `FEATURE_UNAVAILABLE`.
-    """
+    """Fails an attempt whose handler takes longer, when its lease is next extended. The default, 0, means no limit."""
     delay: Duration | None = None
     """Delivers no operation before its time plus this delay, of at most 400 days. The default is 0.
 
-    A shorter delay than the consumer has needs `update`. A cluster below feature level 5 refuses a delay with
-    `FEATURE_UNAVAILABLE`.
+    A shorter delay than the consumer has needs `update`.
     """
     max_leases: int | None = None
     """Limits the leases that run at a time, in all workers together. The default, 0, means no limit."""
     max_rate: str | None = None
     """Limits the operations that all workers together get, retries included: `"100/s"`, `"30/m"` or `"1000/h"`.
 
-    The default, `"0/s"`, means no limit. Below feature level 6, both limits fail with `FEATURE_UNAVAILABLE`.
+    The default, `"0/s"`, means no limit.
     """
 
 
@@ -160,13 +153,7 @@ async def call(cluster: Cluster, request: Message, response: type[Response], tim
     async def attempt(connection: Connection, remaining: float) -> Response:
         nonlocal was_lost
         limit = min(remaining, max(remaining / ATTEMPTS, ATTEMPT_MIN))
-        # A failed request for the status must not close the connection.
-        release = cluster.connections.use(connection)
         try:
-            if isinstance(request, pb.DeclareConsumerRequest):
-                began = cluster.loop.time()
-                await _check_limits(cluster, connection, request.settings, limit)
-                limit -= cluster.loop.time() - began
             return await cluster.call(connection, method, request, response, limit, service="Consumers")
         except Failure as failure:
             if was_lost and method == "DeleteConsumer" and failure.reason == "NO_SUCH_CONSUMER":
@@ -174,8 +161,6 @@ async def call(cluster: Cluster, request: Message, response: type[Response], tim
                 return response()
             was_lost |= failure.may_have_appended
             raise
-        finally:
-            release()
 
     return await repeat(cluster, method, timeout, attempt)
 
@@ -209,45 +194,7 @@ async def repeat(
 
 
 async def declare(cluster: Cluster, request: pb.DeclareConsumerRequest, timeout: float) -> pb.Consumer:
-    consumer = (await call(cluster, request, pb.DeclareConsumerResponse, timeout)).consumer
-    if setting := _dropped_setting(request.settings, consumer.settings):
-        problem = f"the cluster has not taken {setting}: upgrade all members, or leave it out"
-        raise Error(f"cannot declare the consumer: {problem}", "FEATURE_UNAVAILABLE")
-    return consumer
-
-
-async def _check_limits(
-    cluster: Cluster, connection: Connection, settings: pb.ConsumerSettings, timeout: float
-) -> None:
-    """Keeps a declaration with limits from a node that would create the consumer without them."""
-    if not settings.max_leases and not _has_rate(settings):
-        return
-    try:
-        status = (await cluster.call(connection, "GetStatus", GetStatusRequest(), GetStatusResponse, timeout)).status
-    except Failure:
-        # A gateway may give no status, and then only the response to the declaration tells.
-        return
-    if status.feature_level_max < LIMITS_FEATURE_LEVEL:
-        message = f"node {status.node} has a version without max_leases and max_rate: upgrade all members"
-        raise Failure(Kind.REFUSED, connection.address, message, "FEATURE_UNAVAILABLE")
-
-
-def _dropped_setting(declared: pb.ConsumerSettings, taken: pb.ConsumerSettings) -> str | None:
-    """Earlier versions ignore these. A longer delay stays while a shorter one waits for other workers."""
-    if taken.delay_milliseconds < declared.delay_milliseconds:
-        return "delay"
-    if declared.attempt_timeout_milliseconds not in (0, taken.attempt_timeout_milliseconds):
-        return "attempt_timeout"
-    # The value of a limit may differ, because somebody else can change it before the response.
-    if declared.max_leases and not taken.max_leases:
-        return "max_leases"
-    if _has_rate(declared) and not _has_rate(taken):
-        return "max_rate"
-    return None
-
-
-def _has_rate(settings: pb.ConsumerSettings) -> bool:
-    return bool(settings.max_rate) and not settings.max_rate.startswith("0/")
+    return (await call(cluster, request, pb.DeclareConsumerResponse, timeout)).consumer
 
 
 async def get(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:
@@ -260,9 +207,6 @@ async def list_all(cluster: Cluster, timeout: float) -> list[pb.Consumer]:
 
 async def of_subject(cluster: Cluster, subject: str, timeout: float) -> list[pb.Consumer]:
     answer = await call(cluster, pb.ListConsumersRequest(subject=subject), pb.ListConsumersResponse, timeout)
-    if not all(consumer.HasField("queue") for consumer in answer.consumers):
-        problem = "the cluster has ignored the subject: upgrade all members"
-        raise Error(f"cannot list the consumers: {problem}", "FEATURE_UNAVAILABLE")
     return list(answer.consumers)
 
 
@@ -278,13 +222,8 @@ async def queues(cluster: Cluster, name: str, timeout: float, *, failing: bool) 
         page = await call(cluster, request, pb.ListQueuesResponse, deadline - cluster.loop.time())
         found.extend(page.queues)
         if not page.more or not page.queues:
-            # Version 0.3.0 lists all.
-            return [queue for queue in found if not failing or _is_failing(queue)]
+            return found
         request.after_index = found[-1].index
-
-
-def _is_failing(queue: pb.Queue) -> bool:
-    return queue.state != pb.QUEUE_STATE_PARKED and bool(queue.attempts or queue.error or queue.waits_for)
 
 
 async def retry(

@@ -15,6 +15,9 @@ from ._logger import Logger
 class Credentials:
     """Makes a client use TLS, and says how it proves its identity.
 
+    Without any file, a client uses `ca.crt` and `token` in the volume `/var/run/secrets/raftlog.io` if its pod has it,
+    unless an address begins with `http://`. `RAFTLOG_SECRETS_DIR` names another directory, or none if it is empty.
+
     The files are read again when they change. If a new version is unusable, the previous version stays in use.
     """
 
@@ -43,10 +46,12 @@ class Identity:
 class Files:
     """Follows the files of credentials."""
 
-    def __init__(self, credentials: Credentials, logger: Logger) -> None:
+    def __init__(self, credentials: Credentials, logger: Logger, volume: Path | None = None) -> None:
         if (credentials.cert_file is None) != (credentials.key_file is None):
             raise ValueError("a client certificate needs both cert_file and key_file")
         self._logger = logger
+        # Where the files are, if the program has named none.
+        self.volume = volume
         self.server_name = credentials.server_name
         given = (credentials.ca_file, credentials.cert_file, credentials.key_file, credentials.token_file)
         self._paths = [None if path is None else Path(path).absolute() for path in given]
@@ -78,7 +83,7 @@ class Files:
         try:
             if ca is not None:
                 context.load_verify_locations(cadata=ca.decode("ascii", "ignore"))
-        except (ssl.SSLError, ValueError):
+        except ssl.SSLError, ValueError:
             raise ValueError(f"{ca_file} has no certificate: give the CA as PEM") from None
         try:
             if cert_file:

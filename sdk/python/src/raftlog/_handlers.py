@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import inspect
 import math
 import threading
@@ -39,23 +40,30 @@ class Delivery:
     attempt: int
     """1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader."""
     cancelled: threading.Event = field(default_factory=threading.Event, compare=False, repr=False)
-    """Set when the lease is lost, or `drain` has passed after the stop. A handler that then gives up has to raise.
+    """Set when the lease is lost, or `drain` has passed after the stop.
 
-    In a pickled copy, as in a process pool, it stays as it was when the copy was made.
+    The operation then comes again, also if the handler returns, unless it calls `mark_done`. In a pickled copy, as in a
+    process pool, the event stays as it was when the copy was made, and `mark_done` has no effect.
     """
     postponements: int = 0
     """The number of times that this operation was postponed. `max_attempts` does not count them."""
+    _mark: Callable[[], None] | None = field(default=None, compare=False, repr=False)
+
+    def mark_done(self) -> None:
+        """Says that the work is done, so that it is not repeated if the handler is cancelled, before or after this."""
+        if self._mark is not None:
+            self._mark()
 
     @property
     def id(self) -> str:
         """The key for deduplication. It is the same in every attempt, and after a restore."""
-        return f"{self.operation.index}-{self.operation.time_micros}"
+        return self.operation.id
 
     def __reduce__(self) -> tuple[object, ...]:
         return _unpickle_delivery, (self.operation, self.attempt, self.cancelled.is_set(), self.postponements)
 
     def __copy__(self) -> Delivery:
-        """Shares `cancelled`, unlike a pickled copy."""
+        """Shares `cancelled` and `mark_done`, unlike a pickled copy."""
         return replace(self)
 
 
@@ -90,17 +98,13 @@ class RetryAfterError(PicklableError):
 
 
 class PostponeError(PicklableError):
-    """A handler raises this to get its operation again after `delay`, at most 24 hours. It counts no attempt.
-
-    Below feature level 6, it acts like `RetryAfterError`, and the worker warns once.
-    """
+    """A handler raises this to get its operation again after `delay`, at most 24 hours. It counts no attempt."""
 
     def __init__(self, delay: Duration, message: str = "") -> None:
         super().__init__(message)
         seconds = to_seconds(delay)
         if not isinstance(seconds, int | float) or math.isnan(seconds):
             raise ValueError("the delay of a postponement is a number of seconds or a timedelta")
-        self.delay_milliseconds = _milliseconds_up_to(DELAY_MAX, delay)
         self.postpone_milliseconds = _milliseconds_up_to(POSTPONEMENT_MAX, delay)
 
 
@@ -128,7 +132,7 @@ def _check_result(result: object) -> None:
 
 
 class Lease:
-    """Its handler calls `next`, `succeed` and `fail`, and sets `waits_since`. All else belongs to the worker."""
+    """Its handler calls `next`, `succeed` and `fail`, and sets `waits_since` and `job`. The rest is the worker's."""
 
     def __init__(self, leased: pb.Lease, timeout: float, sent: Moment, is_stopping: Callable[[], bool]) -> None:
         self._leased = leased
@@ -149,10 +153,14 @@ class Lease:
         self.done = 0
         self.left = len(leased.operations)
         self.done_through = 0
+        # The number of operations up to the one whose handler has called `mark_done`.
+        self._marked = 0
         self.ack = pb.Acknowledgement(token=leased.token, action=pb.LEASE_ACTION_RELEASE)
         self.error: BaseException | None = None
         self.cancelled = threading.Event()
         self.task: asyncio.Future[None] | None = None
+        # The future of an executor that the handler has returned, and when.
+        self.job: tuple[Future[object], float] | None = None
 
     def needs_extension(self, now: Moment) -> bool:
         return now.since(self.renewed) >= self.timeout / EXTENSIONS_PER_TIMEOUT
@@ -166,6 +174,12 @@ class Lease:
         if self.task is not None and not self.cancelled.is_set():
             self.task.cancel()
         self.cancelled.set()
+
+    def waited(self, now: float) -> float:
+        """For how long its next operation has waited for a turn of the loop, or for a thread of an executor."""
+        if self.job is not None and not (self.job[0].running() or self.job[0].done()):
+            return now - self.job[1]
+        return 0.0 if self.waits_since is None else now - self.waits_since
 
     def is_used_up(self) -> bool:
         return not self.left or (self.began is not None and monotonic() - self.began >= LEASE_USE_MAX)
@@ -182,9 +196,16 @@ class Lease:
             self.began = now.monotonic
         attempt = 1 if self.done else self._leased.attempt
         postponements = 0 if self.done else self._leased.postponements
-        return Delivery(to_operation(self._leased.operations[self.done]), attempt, self.cancelled, postponements)
+        mark = functools.partial(self._mark, self.done + 1)
+        return Delivery(to_operation(self._leased.operations[self.done]), attempt, self.cancelled, postponements, mark)
+
+    def _mark(self, count: int) -> None:
+        self._marked = max(self._marked, count)
 
     def succeed(self) -> None:
+        """Takes a handler that has returned. It may have obeyed its cancellation that way."""
+        if self.cancelled.is_set() and self._marked <= self.done:
+            return
         self.done_through = self._leased.operations[self.done].index
         self.done += 1
         self.left -= 1
@@ -196,15 +217,17 @@ class Lease:
             self.error = error
             return
         is_chosen = isinstance(error, ParkError | RetryAfterError | PostponeError)
-        # The end of `asyncio.run` cancels the handlers, also during the drain.
+        # During the drain, a handler may give up because the application has cancelled what it waits for.
         is_cancelled = self.cancelled.is_set() or (isinstance(error, asyncio.CancelledError) and self._is_stopping())
         if is_cancelled and not is_chosen:
+            if self._marked > self.done:
+                self.succeed()
             return
         self.error = error
         self.ack.action = pb.LEASE_ACTION_PARK if isinstance(error, ParkError) else pb.LEASE_ACTION_NACK
         if isinstance(error, PostponeError):
             self.ack.postpone_milliseconds = error.postpone_milliseconds
-        if isinstance(error, RetryAfterError | PostponeError):
+        if isinstance(error, RetryAfterError):
             self.ack.delay_milliseconds = error.delay_milliseconds
         text = str(error) if is_chosen else f"{type(error).__name__}: {error}"
         self.ack.error = text.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
@@ -227,6 +250,10 @@ async def _result_of(job: Future[object]) -> object:
         return await result
 
 
+async def _wait_for(future: asyncio.Future[None]) -> None:
+    await future
+
+
 def _scope(traces: Traces | None, delivery: Delivery) -> AbstractContextManager[None]:
     return traces.scope(delivery.operation.headers) if traces else nullcontext()
 
@@ -236,12 +263,19 @@ class Tasks:
         _check_handler(handler)
         self._handler = handler
         self._traces = traces
+        # A task waits for this. So it is cancelled with all tasks, as at the end of `asyncio.run`, and tells of that
+        # even if a handler hides its own cancellation.
+        self._sweep: asyncio.Future[None] | None = None
+        self._sentinel: asyncio.Future[None] | None = None
 
     def start(self, loop: Loop, turns: Turns, lease: Lease, ended: Callable[[], None]) -> None:
-        lease.task = loop.create_task(self._handle(turns, lease))
+        if self._sweep is None or self._sweep.done():
+            self._sweep = loop.create_future()
+            self._sentinel = loop.create_task(_wait_for(self._sweep))
+        lease.task = loop.create_task(self._handle(turns, lease, self._sweep))
         lease.task.add_done_callback(lambda _: ended())
 
-    async def _handle(self, turns: Turns, lease: Lease) -> None:
+    async def _handle(self, turns: Turns, lease: Lease, sweep: asyncio.Future[None]) -> None:
         try:
             while not lease.is_used_up():
                 lease.waits_since = monotonic()
@@ -249,15 +283,20 @@ class Tasks:
                 lease.waits_since = None
                 if not (delivery := lease.next()):
                     return
-                with _scope(self._traces, delivery):
-                    await self._call(delivery)
+                try:
+                    with _scope(self._traces, delivery):
+                        await self._call(lease, delivery)
+                finally:
+                    if sweep.cancelled():
+                        lease.cancelled.set()
                 lease.succeed()
         except (Exception, asyncio.CancelledError) as error:
             lease.fail(error)
 
-    async def _call(self, delivery: Delivery) -> None:
+    async def _call(self, lease: Lease, delivery: Delivery) -> None:
         result = self._handler(delivery)
         if isinstance(result, Future):
+            lease.job = (result, monotonic())
             result = await _result_of(result)
         if inspect.isawaitable(result):
             result = await result
@@ -267,7 +306,8 @@ class Tasks:
         _check_result(result)
 
     def close(self) -> None:
-        pass
+        if self._sweep is not None:
+            self._sweep.cancel()
 
 
 class Threads:
@@ -287,7 +327,7 @@ class Threads:
             try:
                 while delivery := lease.next():
                     with _scope(self._traces, delivery):
-                        self._call(delivery)
+                        self._call(lease, delivery)
                     lease.succeed()
             except BaseException as error:
                 lease.fail(error)
@@ -302,9 +342,10 @@ class Threads:
 
         thread.give(job)
 
-    def _call(self, delivery: Delivery) -> None:
+    def _call(self, lease: Lease, delivery: Delivery) -> None:
         result = self._handler(delivery)
         if isinstance(result, Future):
+            lease.job = (result, monotonic())
             result = result.result()
         if inspect.iscoroutine(result):
             # Python would also warn that it was never awaited.

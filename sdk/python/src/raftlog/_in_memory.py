@@ -6,7 +6,7 @@ import json
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, BinaryIO, Generic, TypeVar
+from typing import Any, BinaryIO
 
 from ._dropped import dropped_fields, unaccepted
 from ._machine import EmittingStateMachine, InvalidSnapshotError, Output, Position
@@ -14,12 +14,10 @@ from ._outputs import Outputs
 from ._timers import DEADLINE_MAX, Timers
 from ._types import Operation, to_bytes
 
-State = TypeVar("State")
-
 logger = logging.getLogger("raftlog")
 
 
-class InMemory(ABC, Generic[State]):
+class InMemory[State](ABC):
     """A state machine that needs only `apply` and `query`. Timers, outputs, snapshots and position are kept for it.
 
     Keep all state in `self.state`, as JSON can express it: dicts with text keys, lists, text, numbers, booleans and
@@ -101,6 +99,9 @@ class Adapter(EmittingStateMachine):
     def queued_output(self, number: int) -> Output | None:
         return self._outputs.get(number)
 
+    def output_cause(self, number: int) -> str:
+        return self._outputs.cause_of(number)
+
     def apply(self, operations: Sequence[Operation], position: Position) -> list[bytes]:
         machine = self._machine
         timers = self._timers
@@ -109,7 +110,10 @@ class Adapter(EmittingStateMachine):
         for operation in operations:
             try:
                 while (key := timers._next_due(operation.time_micros)) is not None:
+                    self._outputs.begin_cause(timers._recurring_cause)
                     machine.fire(key, timers)
+                timers._recurring_cause = operation.derived_id
+                self._outputs.begin_cause(operation.id)
                 if operation.is_output:
                     self._outputs.remove(operation)
                     results.append(b"")
@@ -128,7 +132,7 @@ class Adapter(EmittingStateMachine):
     def snapshot(self) -> bytes:
         state = self._machine.to_json(self._machine.state)
         _check_json(state)
-        timers = [{"key": key, "at_micros": deadline} for deadline, key in self._timers._in_order()]
+        timers = self._timers._to_json()
         outputs = {"outputs": self._outputs.to_json()} if self._outputs.last() else {}
         # This keeps a loss known after the next restore.
         dropped = {"dropped": self.dropped_fields} if self.dropped_fields else {}
@@ -144,6 +148,7 @@ class Adapter(EmittingStateMachine):
                 type(key) is str and type(at) is int and 0 < at <= DEADLINE_MAX for key, at in deadlines.items()
             ):
                 raise ValueError("a timer is invalid")
+            origins = {timer["key"]: str(timer["origin"]) for timer in content["timers"] if "origin" in timer}
             outputs = Outputs.from_json(content["outputs"]) if "outputs" in content else Outputs()
             state = self._machine.from_json(content["state"])
             lost = [*content.get("dropped", []), *self._dropped_by(state, data)]
@@ -151,7 +156,7 @@ class Adapter(EmittingStateMachine):
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise InvalidSnapshotError(f"the snapshot is not of this state machine: {error!r}") from error
         self._machine.state = state
-        self._timers = Timers(deadlines)
+        self._timers = Timers(deadlines, origins)
         self._position = position
         self._outputs = outputs
         self.dropped_fields = dropped

@@ -30,7 +30,7 @@ LOAD_BYTES_MAX = 20 << 10
 BATCH_WAIT_MAX = 0.01
 # An error without a reason that comes sooner may be from a proxy that has no route for the call.
 PROMPT_REJECTION_MAX = 1.0
-# A connection that lacks the call is tried again after this time: its replicator or proxy may have been upgraded.
+# A connection that lacks the call is tried again after this time: its proxy may have got a route for it.
 RETRY_INTERVAL = 60.0
 CODES = {code.value[0]: code for code in StatusCode}
 
@@ -145,10 +145,7 @@ def _outcome(outcome: ReadOutcome) -> LoadOutcome:
 
 
 def _would_fail_read_too(status: Status, took: float) -> bool:
-    """Tells the failure of a member from the lack of the call, which has many codes.
-
-    An older node denies unknown calls to clients that are limited to prefixes, and a proxy may respond with any status.
-    """
+    """Tells the failure of a member from the lack of the call, for which a proxy may respond with any status."""
     if status.code in (StatusCode.CANCELLED, StatusCode.DEADLINE_EXCEEDED):
         return True
     return status.code in TRANSIENT and (bool(reason_of(status)) or took >= PROMPT_REJECTION_MAX)

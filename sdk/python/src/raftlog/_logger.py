@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._clock import monotonic
 
-if TYPE_CHECKING:
-    Logger = logging.Logger | logging.LoggerAdapter[Any]
-else:
-    # Python 3.10 cannot subscript an adapter.
-    Logger = logging.Logger | logging.LoggerAdapter
+Logger = logging.Logger | logging.LoggerAdapter[Any]
 
 LINES_PER_PERIOD = 10
 PERIOD = 10.0

@@ -37,7 +37,7 @@ def post(loop: Loop, callback: Callable[[], object]) -> None:
         loop.call_soon_threadsafe(callback)
 
 
-def resolve(future: asyncio.Future[Result], result: Result) -> None:
+def resolve[Result](future: asyncio.Future[Result], result: Result) -> None:
     # Its waiter may have given up.
     if not future.done():
         future.set_result(result)

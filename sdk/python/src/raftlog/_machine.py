@@ -108,6 +108,14 @@ class EmittingStateMachine(StateMachine):
     def queued_output(self, number: int) -> Output | None:
         """The output with this number, if it is in the queue."""
 
+    def output_cause(self, number: int) -> str:
+        """What has caused that output, such as `operation.id` or the key and deadline of a timer, and a count.
+
+        No other output with the same content may have this cause. With it, the output keeps its ID if a restored
+        cluster appends it again.
+        """
+        return ""
+
     def differing_output_index(self) -> int:
         """The first operation with `is_output` that was not the head of the queue, or 0. The cluster reports it."""
         return 0

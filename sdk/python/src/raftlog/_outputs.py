@@ -37,6 +37,12 @@ class Outputs:
         # The head of the queue has the next number.
         self._appended = appended
         self._queue: deque[Output] = deque()
+        # One for each output of the queue. The snapshots of earlier versions have none.
+        self._causes: deque[str] = deque()
+        # The operation or timer that is being handled, in the same form as in the SDKs for Rust and Go.
+        self._cause = ""
+        # The number of its outputs.
+        self._emitted = 0
         self._bytes = 0
         # The number of outputs at the front of the queue that the log has passed over.
         self._passed = 0
@@ -49,7 +55,19 @@ class Outputs:
     def get(self, number: int) -> Output | None:
         return self._queue[number - self._appended - 1] if self._appended < number <= self.last() else None
 
+    def cause_of(self, number: int) -> str:
+        return self._causes[number - self._appended - 1] if self.get(number) else ""
+
+    def begin_cause(self, cause: str) -> None:
+        """The next outputs have this cause."""
+        self._cause = cause
+        self._emitted = 0
+
     def emit(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None) -> None:
+        self._push(subject, data, headers, f"{self._cause}#{self._emitted}")
+        self._emitted += 1
+
+    def _push(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None, cause: str) -> None:
         try:
             output = Output(subject, to_bytes(data), dict(headers or {}))
         except UnicodeEncodeError as error:
@@ -59,6 +77,7 @@ class Outputs:
         if self._bytes + size(output) > QUEUE_BYTES_MAX:
             raise EmitError("the queue of outputs would exceed 64 MiB: emit again once the leader has appended some")
         self._queue.append(output)
+        self._causes.append(cause)
         self._bytes += size(output)
 
     def remove(self, operation: Operation) -> None:
@@ -77,6 +96,7 @@ class Outputs:
             self._bytes -= size(self._queue[at])
             self._passed = max(at, self._passed - 1)
             del self._queue[at]
+            del self._causes[at]
 
     def _counterpart(self, logged: Output) -> int:
         """The place of another version's output. If an added output were removed instead, this one would repeat."""
@@ -92,8 +112,9 @@ class Outputs:
                 "subject": subject,
                 **({"headers": dict(sorted(headers.items()))} if headers else {}),
                 "data": base64.b64encode(data).decode(),
+                **({"cause": cause} if cause else {}),
             }
-            for subject, data, headers in self._queue
+            for (subject, data, headers), cause in zip(self._queue, self._causes, strict=True)
         ]
         passed = {"passed": self._passed} if self._passed else {}
         differing = {"differing_index": self.differing_index} if passed and self.differing_index else {}
@@ -104,7 +125,8 @@ class Outputs:
         """Raises `ValueError`, `KeyError` or `TypeError` for another value than that of `to_json`."""
         outputs = cls(_number(value["appended"]))
         for saved in value["queue"]:
-            outputs.emit(saved["subject"], base64.b64decode(saved["data"], validate=True), saved.get("headers"))
+            data = base64.b64decode(saved["data"], validate=True)
+            outputs._push(saved["subject"], data, saved.get("headers"), str(saved.get("cause", "")))
         outputs._passed = min(_number(value.get("passed", 0)), len(outputs._queue))
         differing_index = _number(value.get("differing_index", 0))
         # The difference counts only while the queue has outputs that the log has passed over.

@@ -13,8 +13,8 @@ from typing import Any
 
 import grpc
 
-from ._channel import CANCELLED, GRPC_VERSION, Metadata, Options, Status
-from ._clock import grpc_timeout, monotonic, wall_time
+from ._channel import CANCELLED, Metadata, Options, Status
+from ._clock import grpc_timeout, monotonic
 from ._gevent import has_gevent, uncounted
 from ._loop import Loop, Result, post, resolve
 from ._thread_loop import Signal
@@ -25,11 +25,6 @@ READY = grpc.ChannelConnectivity.READY.value[0]
 IDLE_THREADS_MAX = 4
 # For the jobs of a closed channel to end.
 ABANDON_PATIENCE = 1.0
-# Old versions of grpcio read from a connection only during calls.
-NEEDS_POLLING = GRPC_VERSION < (1, 80)
-# After this pause, the server may have closed the connection.
-PAUSE_MIN = 0.01
-POLL_TIME = 0.001
 # The default size of gevent's pool of threads, which also resolves names.
 GEVENT_THREADS = 10
 
@@ -65,7 +60,6 @@ class PlainChannel:
         # For each job in progress, what is set at its end, its method and its worker.
         self._jobs: dict[threading.Event, tuple[str, Worker]] = {}
         self._is_closed = False
-        self._polled_at = monotonic()
         CHANNELS.add(self)
 
     def is_open(self) -> bool:
@@ -75,11 +69,7 @@ class PlainChannel:
         if self._is_closed:
             return False
         # The public way to the state is `subscribe`, whose thread polls for ever, and which no fork survives.
-        core = _core_of(self._channel)
-        if NEEDS_POLLING and not self._jobs and monotonic() > self._polled_at + PAUSE_MIN:
-            core.watch_connectivity_state(READY, wall_time() + POLL_TIME)
-            self._polled_at = monotonic()
-        return bool(core.check_connectivity_state(False) == READY)
+        return bool(_core_of(self._channel).check_connectivity_state(False) == READY)
 
     def call(self, method: str, request: bytes, metadata: Metadata, timeout: float) -> asyncio.Future[bytes | Status]:
         send: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
@@ -116,7 +106,6 @@ class PlainChannel:
 
         def finish(result: Result | Status) -> None:
             del self._jobs[has_ended]
-            self._polled_at = monotonic()
             self._idle.append(worker)
             self._clean_up()
             resolve(answer, result)

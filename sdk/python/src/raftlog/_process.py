@@ -46,7 +46,7 @@ _anchors: dict[int, grpc.Channel] = {}
 # A child must not even finalize these.
 _inherited: list[object] = []
 # asyncio has no callback for the end of a loop, but `asyncio.run` closes the generators that have begun on it.
-_guards: dict[Loop, AsyncGenerator[None, None]] = {}
+_guards: dict[Loop, AsyncGenerator[None]] = {}
 
 
 def problem() -> str | None:
@@ -96,7 +96,7 @@ def _gevent_channels() -> list[PlainChannel]:
 
 
 def _close_channels_with(loop: Loop) -> None:
-    async def guard() -> AsyncGenerator[None, None]:
+    async def guard() -> AsyncGenerator[None]:
         try:
             yield
         finally:

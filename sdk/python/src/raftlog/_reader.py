@@ -17,7 +17,7 @@ from ._loads import can_batch
 from ._loop import resolve, sleep, wait_any
 from ._retry import TIMED_OUT, Attempts, Failure, Kind
 from ._types import Batch, History, Operation, to_micros, to_operation
-from .v1.operation_log_pb2 import LoggedOperation, ReadRequest, ReadResponse, WatchRequest, WatchResponse
+from .v1.operation_log_pb2 import ReadRequest, ReadResponse, WatchRequest, WatchResponse
 
 # A watch gets a message every 5 seconds, also while nothing happens. The limit doubles each time that it is
 # reached before operations arrive, as a long message on a slow link looks like silence.
@@ -28,10 +28,6 @@ IDLE_MIN = 1.0
 IDLE_TIMEOUT_DIVISOR = 2
 # A member gets this part of the timeout to begin its answer, so that the rest is left for another member.
 SILENCE_DIVISOR = 2
-# A token of version 0.2.0 is `1.`, the cluster, an index and its running hash, each as 16 hexadecimal digits.
-TOKEN_BEGINNING = "1."
-TOKEN_LENGTH = 50
-TOKEN_INDEX_AT = 18
 
 Texts = str | Iterable[str] | None
 
@@ -176,9 +172,7 @@ class Reader:
         operations = list(iter(self.take, None))
         if not operations and not has_progress:
             return None
-        # After operations without tokens, an earlier token would repeat them.
-        token = self.resume_token if not operations or operations[-1].resume_token else None
-        return Batch(operations, token, self.searched_through, self.expired_through, self.expiry_checksum)
+        return Batch(operations, self.resume_token, self.searched_through, self.expired_through, self.expiry_checksum)
 
     def close(self) -> None:
         """Any thread may call this, also in a finalizer."""
@@ -242,7 +236,6 @@ class Reader:
             await self._load(cluster, self._new_load, deadline)
             if self._has_ended:
                 return
-        is_new = self._stream is None
         if self._stream is None:
             if self._has_last:
                 self._end()
@@ -264,7 +257,7 @@ class Reader:
             else:
                 message = await cluster.receive(connection, stream, ReadResponse, *limits)
             if not self._is_closed:
-                self._accept(connection.address, message, is_new)
+                self._accept(connection.address, message)
         except Failure as failure:
             self.disconnect()
             raise failure if self._is_closed else cluster.failed(connection, failure) from None
@@ -279,7 +272,7 @@ class Reader:
         try:
             response = await cluster.load(connection, read, min(deadline - monotonic(), self.timeout / SILENCE_DIVISOR))
             if response is not None:
-                self._accept(connection.address, response, is_first=True)
+                self._accept(connection.address, response)
                 self._end()
         except Failure as failure:
             raise cluster.failed(connection, failure) from None
@@ -297,28 +290,16 @@ class Reader:
         if stream is not None:
             stream.close()
 
-    def _accept(self, address: str, message: ReadResponse | WatchResponse | None, is_first: bool) -> None:
+    def _accept(self, address: str, message: ReadResponse | WatchResponse | None) -> None:
         if message is None:
             if self._follows:
                 raise Failure(Kind.RETRY, address, "it ended the stream")
-            if is_first and (self._is_selective or self._request.since_micros):
-                raise _too_old(address)
             self._end()
             return
-        if self._is_selective and not message.HasField("searched_through"):
-            raise _too_old(address)
         if self._request.since_micros:
-            if not message.since_index:
-                raise _too_old(address)
             self._next = max(self._next, message.since_index)
             self._request.since_micros = 0
         token = message.resume_token if isinstance(message, WatchResponse) else ""
-        if self._token and message.operations and not token:
-            # Version 0.1.0 may ignore the token, and start at index 1.
-            if self._next == 0:
-                raise _too_old(address)
-            self._token = ""
-            raise Failure(Kind.RETRY, address, "it does not support resume tokens")
         # The next stream sends this even if it is 0, so that it passes over nothing that expires meanwhile.
         self._request.expired_through = max(self.expired_through, message.expired_through)
         self._request.expiry_checksum = max(self.expiry_checksum, message.expiry_checksum)
@@ -329,11 +310,10 @@ class Reader:
                 text = f"it sent operation {operation.index} instead of {following}: do not use its answers"
                 raise Failure(Kind.REFUSED, address, text)
             following = operation.index + 1
-        last = following - 1
-        operations = [to_operation(logged, _token_after(logged, last, token)) for logged in message.operations]
+        operations = [to_operation(logged, logged.resume_token or None) for logged in message.operations]
         if operations:
             # With a filter, the token of the message may lie beyond its last operation. Retention reaches it later.
-            tokens = [*(operation.resume_token for operation in operations[:-1]), token or operations[-1].resume_token]
+            tokens = [*(operation.resume_token for operation in operations[:-1]), token]
             self._received.extend(zip(operations, tokens, strict=True))
         elif token:
             self._has_progress = token != self.resume_token
@@ -369,20 +349,6 @@ class Reader:
     def _end(self) -> None:
         self._has_ended = True
         self.disconnect()
-
-
-def _token_after(operation: LoggedOperation, last: int, token: str) -> str | None:
-    """The token of an operation. Version 0.2.0 sends only the `token` of the message, which follows index `last`."""
-    if operation.resume_token:
-        return operation.resume_token
-    if len(token) == TOKEN_LENGTH and token.startswith(TOKEN_BEGINNING):
-        return f"{token[:TOKEN_INDEX_AT]}{operation.index:016x}{operation.running_hash:016x}"
-    return token if token and operation.index == last else None
-
-
-def _too_old(address: str) -> Failure:
-    text = "its version cannot select operations, resume or read from a time: upgrade the cluster"
-    return Failure(Kind.NOT_A_NODE, address, text)
 
 
 class Search:
@@ -434,7 +400,7 @@ class Search:
             )
         else:
             why = (
-                f"the operations before index {self._held_from} were dropped; start there, and run the cluster with "
-                "--retain-all to keep everything"
+                f"the operations before index {self._held_from} were dropped; start there, and run the replicators "
+                "without a --retain flag to keep everything"
             )
         return NoLongerHeldError(f"cannot read: {why}", "OUT_OF_RANGE", {"first_index": str(self._held_from)})

@@ -28,7 +28,7 @@ class Kind(enum.Enum):
     UNSENT = enum.auto()
     """There was no connection."""
     NOT_A_NODE = enum.auto()
-    """The server does not know the call. Another may."""
+    """The server does not know the call, or is not trusted. Another may do."""
     RETRY = enum.auto()
     """Nothing was appended, and a retry may succeed."""
     REFUSED = enum.auto()

@@ -9,16 +9,10 @@ from datetime import datetime, timedelta
 
 from . import _subjects
 from ._cluster import Cluster
-from ._errors import Error
-from ._retry import Failure, Kind
 from ._types import Duration, NewOperation, to_bytes, to_micros, to_time
 from .v1.operation_log_pb2 import SCHEDULE_LISTING_BY_PREFIX, SCHEDULE_LISTING_BY_SUBJECT, ListSubjectsRequest
-from .v1.operations_pb2 import AppendSubmission
 
 PREFIX = "$schedule/"
-# A version with schedules has this key in the metadata of an invalid submission with a schedule.
-SUPPORTED_KEY = "schedules"
-LACKS_SCHEDULES = "a member has a version without schedules: upgrade all members"
 MICROSECOND = timedelta(microseconds=1)
 
 
@@ -88,14 +82,6 @@ def _at_micros(at: datetime) -> int:
     return to_micros(at)
 
 
-def explain_missing_schedules(submission: AppendSubmission, failure: Failure) -> Failure:
-    """Replaces the failure from a version without schedules, which takes their subjects for reserved ones."""
-    may_be_old = failure.reason == "INVALID_OPERATION" and SUPPORTED_KEY not in failure.metadata
-    if may_be_old and any(operation.subject.startswith(PREFIX) for operation in submission.operations):
-        return Failure(Kind.REFUSED, failure.address, LACKS_SCHEDULES, "FEATURE_UNAVAILABLE")
-    return failure
-
-
 def list_request(
     subject: str | None, prefix: str, after: str, limit: int, from_index: int, to_index: int | None
 ) -> ListSubjectsRequest:
@@ -108,7 +94,5 @@ def list_request(
 
 async def page(cluster: Cluster, request: ListSubjectsRequest, timeout: float) -> SchedulePage:
     response = await _subjects.fetch(cluster, request, timeout)
-    if not response.lists_schedules:
-        raise Error(f"cannot list schedules: {LACKS_SCHEDULES}", "FEATURE_UNAVAILABLE")
     listed = [PendingSchedule(it.subject, it.name, to_time(it.due_time_micros), it.index) for it in response.schedules]
     return SchedulePage(listed, response.next or None, response.searched_through)

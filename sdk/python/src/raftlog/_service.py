@@ -265,7 +265,8 @@ class Service(StateMachineServicer):
                 if (output := self._emitter.queued_output(number)) is None:
                     break
                 output = sendable(output)
-                response.outputs.add(subject=output.subject, data=output.data, headers=output.headers)
+                cause = self._emitter.output_cause(number).encode(errors="backslashreplace").decode()
+                response.outputs.add(subject=output.subject, data=output.data, headers=output.headers, cause=cause)
                 total += size(output)
             return response
 

@@ -7,7 +7,7 @@ import math
 import os
 from collections.abc import Iterable
 
-from . import _process
+from . import _process, _volume
 from ._batches import Sender
 from ._cluster import Cluster, parse_addresses
 from ._credentials import Credentials, Files
@@ -27,8 +27,12 @@ class Shared:
         self, addresses: str | Iterable[str], credentials: Credentials | None, timeout: Duration, logger: Logger | None
     ) -> None:
         self.logger = logger or logging.getLogger("raftlog")
-        self._addresses, has_tls = parse_addresses(addresses)
-        self._files = Files(credentials or Credentials(), self.logger) if credentials or has_tls else None
+        self._addresses, schemes = parse_addresses(addresses)
+        volume = None if "http://" in schemes else _volume.find(credentials)
+        if volume:
+            credentials = _volume.credentials(volume, credentials)
+        has_tls = credentials is not None or "https://" in schemes
+        self._files = Files(credentials or Credentials(), self.logger, volume) if has_tls else None
         self._timeout = timeout
         self._is_closed = False
         self._senders: dict[tuple[int, Loop, object], Sender] = {}

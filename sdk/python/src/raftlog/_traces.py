@@ -6,25 +6,13 @@ import contextlib
 import importlib
 from collections.abc import Iterator, Mapping
 
-from . import _append, _consumers
-from ._batches import Sender, Submission
-from ._cluster import Cluster
-from ._connections import Connection
-from ._errors import Error
-from ._types import Appended
-from .v1.operations_pb2 import GetStatusRequest, GetStatusResponse
+from . import _append
+from ._batches import Submission
 
 # The second means nothing without the first.
 NAMES = ("traceparent", "tracestate")
-# An operation may have this many headers, below feature level 5 and from it on.
-HEADER_LIMITS = (16, 32)
+HEADERS_MAX = 32
 HEADERS_BYTES_MAX = 4 << 10
-# From this level on, the cluster ignores the context when it compares a repeated idempotency key.
-FEATURE_LEVEL = 5
-# While that level is not known to be reached, the client asks again after this time.
-LEVEL_INTERVAL = 10.0
-# The question gets this part of the time of an append.
-LEVEL_TIMEOUT_DIVISOR = 4
 
 
 class Traces:
@@ -37,14 +25,13 @@ class Traces:
         except ImportError as error:
             raise ImportError("traces=True needs OpenTelemetry: install opentelemetry-api") from error
         self._propagator = w3c.TraceContextTextMapPropagator()
-        self._has_level = False
-        self._ask_at = 0.0
 
-    def current(self) -> Mapping[str, str]:
-        """The context of the calling thread or task, as headers."""
-        headers: dict[str, str] = {}
-        self._propagator.inject(headers)
-        return headers
+    def attach(self, submission: Submission) -> None:
+        """Stores the context of the calling thread or task."""
+        context: dict[str, str] = {}
+        self._propagator.inject(context)
+        if context:
+            _store(context, submission)
 
     @contextlib.contextmanager
     def scope(self, headers: Mapping[str, str]) -> Iterator[None]:
@@ -54,35 +41,6 @@ class Traces:
             yield
         finally:
             self._contexts.detach(token)
-
-    async def append(self, sender: Sender, submission: Submission, context: Mapping[str, str]) -> Appended:
-        """Runs on the loop, with the context that `current` has given to the caller."""
-        if context and await self._may_store(sender.cluster, submission):
-            _store(context, submission)
-        return await _append.append(sender, submission)
-
-    async def _may_store(self, cluster: Cluster, submission: Submission) -> bool:
-        """An older cluster would refuse a key that is repeated from another span."""
-        if not submission.message.idempotency_key:
-            return True
-        now = cluster.loop.time()
-        if not self._has_level and now >= self._ask_at:
-            if await _feature_level(cluster, (submission.deadline - now) / LEVEL_TIMEOUT_DIVISOR) >= FEATURE_LEVEL:
-                self._has_level = True
-            self._ask_at = cluster.loop.time() + LEVEL_INTERVAL
-        return self._has_level
-
-
-async def _feature_level(cluster: Cluster, timeout: float) -> int:
-    """Returns 0 without an answer."""
-
-    async def attempt(connection: Connection, remaining: float) -> GetStatusResponse:
-        return await cluster.call(connection, "GetStatus", GetStatusRequest(), GetStatusResponse, remaining)
-
-    try:
-        return (await _consumers.repeat(cluster, "GetStatus", timeout, attempt)).status.feature_level
-    except Error:
-        return 0
 
 
 def _store(context: Mapping[str, str], submission: Submission) -> None:
@@ -102,4 +60,4 @@ def _store(context: Mapping[str, str], submission: Submission) -> None:
 
 def _has_room(headers: Mapping[str, str], size: int) -> bool:
     used = sum(len(name.encode()) + len(value.encode()) for name, value in headers.items())
-    return len(headers) not in HEADER_LIMITS and used + size <= HEADERS_BYTES_MAX
+    return len(headers) < HEADERS_MAX and used + size <= HEADERS_BYTES_MAX

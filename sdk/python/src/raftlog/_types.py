@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from .v1.operation_log_pb2 import LoggedOperation
 from .v1.state_machine_pb2 import AppliedOperation
 
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 # A number is in seconds.
 Duration = float | timedelta
@@ -24,7 +24,7 @@ class NewOperation:
     subject: str = ""
     """What the operation is about, such as `orders/42`: up to 256 bytes. Subjects that begin with `$` are reserved."""
     headers: Mapping[str, str] | None = None
-    """Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of `a-z`, `0-9` and `-`."""
+    """Up to 32 pairs, 4 KiB in all. Names consist of `a-z`, `0-9` and `-`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +44,13 @@ class Operation:
     """The next operation was appended atomically with this one."""
     resume_token: str | None = field(default=None, compare=False, repr=False)
     """In a watch, the token that continues after this operation. Otherwise None."""
+    derived_id: str = field(default="", compare=False, repr=False)
+    """The ID that a fired schedule or an output has from its cause. Otherwise empty."""
+
+    @property
+    def id(self) -> str:
+        """The key for deduplication. It stays after a restore, also if that makes a schedule or a timer fire again."""
+        return self.derived_id or f"{self.index}-{self.time_micros}"
 
     @property
     def time(self) -> datetime | None:
@@ -110,7 +117,7 @@ class Batch:
 
     operations: Sequence[Operation]
     resume_token: str | None
-    """Continues a watch after this batch, also in another process. Only version 0.1.0 may give none."""
+    """Continues a watch after this batch, also in another process."""
     searched_through: int
     """All selected operations up to this index were returned."""
     expired_through: int = 0
@@ -191,6 +198,7 @@ def to_operation(message: LoggedOperation | AppliedOperation, resume_token: str 
         message.submitter,
         message.submission_continues,
         resume_token,
+        message.derived_id,
     )
 
 

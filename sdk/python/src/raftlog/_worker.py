@@ -37,10 +37,13 @@ COUNT_MAX = 1024
 TICK = 0.1
 # The interval at which a busy worker asks who leads. Otherwise a follower would forward its calls for ever.
 LEADER_INTERVAL = 5.0
-# Version 0.3.0 ignores the closing pull. So at a stop, the pull before it stays open this long after the last
-# acknowledgement. Its answer may be on its way, even with the queues that were just released.
-LAST_PULL_WAIT = 0.25
+# At a stop, the time for the last acknowledgements.
 LAST_ACKS_WAIT = 5.0
+# The default time for running handlers after the stop.
+DRAIN = 10.0
+# While a lease has waited this long to begin, the worker pulls no more. They would all begin at once, despite
+# `max_rate`.
+WAIT_MAX_FOR_PULL = 0.1
 FINAL_REASONS = {
     "NO_SUCH_CONSUMER",
     "CONSUMER_DIFFERS",
@@ -99,7 +102,6 @@ class Worker:
         self._reported: asyncio.Future[None] | None = None
         self._attempt_timeout = math.inf
         self._is_declared = False
-        self._has_warned_of_postponing = False
         self._stopped_at: float | None = None
         self._failure: BaseException | None = None
         # When the stop came, a handler ended, or an answer arrived, whichever was last.
@@ -150,10 +152,9 @@ class Worker:
         self._send_requests(now)
         if self._stopped_at is None or self._running:
             return True
-        quiet = now.monotonic - self._active
         if self._acknowledging is None:
-            return is_running(self._closing) or (self._pulling is not None and quiet < LAST_PULL_WAIT)
-        if quiet < LAST_ACKS_WAIT:
+            return is_running(self._closing)
+        if now.monotonic - self._active < LAST_ACKS_WAIT:
             return True
         self._shared.logger.warning(
             "the last acknowledgements for %s got no answer, so their operations may come again", self._name
@@ -161,8 +162,10 @@ class Worker:
         return False
 
     def _check_times(self, now: float) -> None:
-        if self._failure or (self._stopped_at is not None and now >= self._stopped_at + self._drain):
+        if self._failure:
             self._cancel_handlers()
+        elif self._stopped_at is not None and now >= self._stopped_at + self._drain:
+            self._end_drain()
         for lease in (*self._running.values(), *self._waiting.values()):
             # Other workers may be idle, and the wait must not count as an attempt that hangs.
             patience = min(lease.timeout, self._attempt_timeout) / EXTENSIONS_PER_TIMEOUT
@@ -182,8 +185,11 @@ class Worker:
             elif self._reported is not None:
                 resolve(self._reported, None)
         free = self._concurrency - len(self._running) - len(self._waiting) - len(self._ended)
-        if self._pulling is None and free > 0 and self._stopped_at is None:
+        if self._pulling is None and free > 0 and self._stopped_at is None and not self._is_backed_up(now.monotonic):
             self._pulling = self._spawn(self._pull(free) if self._is_declared else self._declare())
+
+    def _is_backed_up(self, now: float) -> bool:
+        return any(lease.waited(now) >= WAIT_MAX_FOR_PULL for lease in self._running.values())
 
     def _is_extended(self, lease: Lease, now: Moment) -> bool:
         is_given_back = lease.waits_since is not None and lease.cancelled.is_set()
@@ -205,8 +211,17 @@ class Worker:
         self._stopped_at = self._active = self._loop.time()
         self._ended.extend(self._waiting.values())
         self._waiting.clear()
-        if self._pulls.close() and not self._failure:
+        if self._pulls.close() and is_running(self._pulling):
             self._closing = self._spawn(self._close_pulls())
+
+    def _end_drain(self) -> None:
+        if any(lease.began is not None and not lease.cancelled.is_set() for lease in self._running.values()):
+            self._shared.logger.warning(
+                "the stop cancels handlers of consumer %s, so their operations may come again: "
+                "raise drain to let them finish",
+                self._name,
+            )
+        self._cancel_handlers()
 
     def _cancel_handlers(self) -> None:
         for lease in self._running.values():
@@ -287,15 +302,6 @@ class Worker:
         text = one_line(lease.ack.error)
         self._failed_handlers.warn(message, self._name, lease.subject, text, error=None if is_chosen else lease.error)
 
-    def _warn_of_postponing(self) -> None:
-        if not self._has_warned_of_postponing:
-            self._has_warned_of_postponing = True
-            self._shared.logger.warning(
-                "the cluster cannot postpone yet, so consumer %s counts a failed attempt and waits at most an hour: "
-                "upgrade all members and archivers, and see `raftctl feature-level`",
-                self._name,
-            )
-
     def _lose(self, lease: Lease) -> None:
         if not lease.is_lost:
             lease.is_lost = True
@@ -309,8 +315,6 @@ class Worker:
             request.acks.add(token=lease.token, action=pb.LEASE_ACTION_EXTEND, done_through=lease.done_through)
         call = functools.partial(_consumers.call, self._cluster, request, pb.AcknowledgeResponse)
         response = await self._outlast_outages(call)
-        if not response.postponed and any(isinstance(lease.error, PostponeError) for lease in ended):
-            self._warn_of_postponing()
         lost = set(response.lost)
         for lease in ended:
             # Nothing is repeated for a lease without a handler.

@@ -30,6 +30,7 @@ class DevServer:
     address: str
     """`HOST:PORT`, for gRPC and the HTTP API."""
     client: Client
+    """Has the default settings, and does not use the volume of a pod."""
 
     def __init__(self, *flags: str | os.PathLike[str]) -> None:
         binary = os.environ.get("RAFTCTL") or "raftctl"
@@ -46,7 +47,7 @@ class DevServer:
             if not line:
                 raise RuntimeError("raftctl dev did not become ready: see its output on stderr")
             self.address = json.loads(line)["address"]
-            self.client = Client(self.address)
+            self.client = Client(f"http://{self.address}")
         except BaseException:
             self._stop()
             raise

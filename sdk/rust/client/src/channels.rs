@@ -155,9 +155,12 @@ impl ConnectionPool {
         } else {
             // Boxed, because few calls connect.
             let connecting = Box::pin(self.connect(endpoint, &identity, options, timeout));
-            connecting.await.map_err(|failed| EndpointConnectError {
-                is_untrusted: failed.is_untrusted && !self.security.has_replaced(&identity),
-                ..failed
+            connecting.await.map_err(|mut failed| {
+                if failed.is_untrusted {
+                    failed.message.extend(self.security.volume_advice());
+                    failed.is_untrusted = !self.security.has_replaced(&identity);
+                }
+                failed
             })?
         };
         if self.dns_fallback.is_due() {

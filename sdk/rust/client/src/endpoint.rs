@@ -13,20 +13,29 @@ pub const ENDPOINTS_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     address: String,
-    is_tls: bool,
+    scheme: EndpointScheme,
+}
+
+/// The prefix of an address. If an address is given twice, the later variant counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum EndpointScheme {
+    Omitted,
+    Http,
+    Https,
 }
 
 impl Endpoint {
-    /// Parses `HOST:PORT`. An IPv6 address needs brackets. The prefix `https://` asks for TLS; `http://` is allowed and has no effect.
+    /// Parses `HOST:PORT`. An IPv6 address needs brackets. The prefix `https://` asks for TLS, and `http://` keeps a client from using
+    /// [the volume of its pod](crate::Credentials).
     pub fn parse(text: &str) -> Result<Self, String> {
-        let (is_tls, host, port) = split(text)?;
+        let (scheme, host, port) = split(text)?;
         let port = parse_port(text, port)?;
-        Ok(Self::new(host, port, is_tls))
+        Ok(Self::new(host, port, scheme))
     }
 
-    fn new(host: &str, port: u16, is_tls: bool) -> Self {
+    fn new(host: &str, port: u16, scheme: EndpointScheme) -> Self {
         let address = format!("{host}:{port}");
-        Self { address, is_tls }
+        Self { address, scheme }
     }
 
     /// Parses a comma-separated list of at most [`ENDPOINTS_MAX`] endpoints. A range of ports stands for an endpoint per
@@ -36,7 +45,7 @@ impl Endpoint {
         refuse_secrets(text)?;
         let mut endpoints: Vec<Self> = Vec::new();
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-            let (is_tls, host, ports) = split(item)?;
+            let (scheme, host, ports) = split(item)?;
             let (first, last) = match ports.split_once("..") {
                 Some((first, last)) => (parse_port(item, first)?, parse_port(item, last)?),
                 None => (parse_port(item, ports)?, parse_port(item, ports)?),
@@ -47,9 +56,9 @@ impl Endpoint {
                 ));
             }
             for port in first..=last {
-                let endpoint = Self::new(host, port, is_tls);
+                let endpoint = Self::new(host, port, scheme);
                 match endpoints.iter_mut().find(|known| **known == endpoint) {
-                    Some(known) => known.is_tls |= is_tls,
+                    Some(known) => known.scheme = known.scheme.max(scheme),
                     None => endpoints.push(endpoint),
                 }
                 if endpoints.len() > ENDPOINTS_MAX {
@@ -72,7 +81,22 @@ impl Endpoint {
 
     /// Whether the endpoint was given as `https://HOST:PORT`. A client uses TLS for all connections if this is true of any endpoint.
     pub fn is_tls(&self) -> bool {
-        self.is_tls
+        self.scheme == EndpointScheme::Https
+    }
+
+    /// Whether the endpoint was given as `http://HOST:PORT`.
+    pub(crate) fn is_http(&self) -> bool {
+        self.scheme == EndpointScheme::Http
+    }
+
+    /// The address with the prefix that it was given with, if any.
+    pub fn with_scheme(&self) -> String {
+        let prefix = match self.scheme {
+            EndpointScheme::Omitted => "",
+            EndpointScheme::Http => "http://",
+            EndpointScheme::Https => "https://",
+        };
+        format!("{prefix}{}", self.address)
     }
 
     /// The URI for a gRPC channel. It is the same with TLS, which the connector adds.
@@ -119,13 +143,14 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Splits an address into its scheme (whether it is `https`), the host, and the text after the last colon.
-fn split(text: &str) -> Result<(bool, &str, &str), String> {
+/// Splits an address into its scheme, the host, and the text after the last colon.
+fn split(text: &str) -> Result<(EndpointScheme, &str, &str), String> {
     refuse_secrets(text)?;
     let invalid = || not_an_address(text);
-    let (is_tls, bare) = match text.trim().strip_prefix("https://") {
-        Some(bare) => (true, bare),
-        None => (false, text.trim().trim_start_matches("http://")),
+    let (scheme, bare) = match text.trim().split_once("://") {
+        Some(("https", bare)) => (EndpointScheme::Https, bare),
+        Some(("http", bare)) => (EndpointScheme::Http, bare),
+        _ => (EndpointScheme::Omitted, text.trim()),
     };
     let bare = bare.trim_end_matches('/');
     let (host, port) = bare.rsplit_once(':').ok_or_else(invalid)?;
@@ -139,7 +164,7 @@ fn split(text: &str) -> Result<(bool, &str, &str), String> {
     if inner.is_empty() || !inner.bytes().all(allowed) {
         return Err(invalid());
     }
-    Ok((is_tls, host, port))
+    Ok((scheme, host, port))
 }
 
 /// Fails without quoting the text if it may contain a secret. This has to come first, because other errors quote parts of the text.
@@ -201,6 +226,13 @@ mod tests {
         assert_eq!(tls, [true, true, true]);
         assert_eq!(Endpoint::parse("https://b:1"), Endpoint::parse("http://b:1"));
         assert!(Endpoint::parse("https://b").is_err());
+    }
+
+    #[test]
+    fn an_endpoint_keeps_its_scheme() {
+        for text in ["a:1", "http://a:1", "https://a:1"] {
+            assert_eq!(Endpoint::parse(text).unwrap().with_scheme(), text);
+        }
     }
 
     #[test]

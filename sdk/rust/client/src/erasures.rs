@@ -1,8 +1,7 @@
 //! The calls of the gRPC service `Erasures`, for `raftctl`. They are hidden, because an application should not hold that permission.
 
 use raftlog_proto::v1::{self, erasures_client::ErasuresClient};
-use raftlog_proto::{error, reason};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::client::{Client, ClientCallSpec, RpcMutationTarget};
 use crate::connection::GrpcConnection;
@@ -47,17 +46,8 @@ impl Client {
         let response = self.call(call, |connection, remaining| {
             let mut request = Request::new(message.clone());
             request.set_timeout(remaining);
-            let response = method(ErasuresClient::new(connection), request);
-            async { response.await.map_err(explain_old_node) }
+            method(ErasuresClient::new(connection), request)
         });
         Ok(response.await?.0)
     }
-}
-
-fn explain_old_node(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
-    }
-    let message = "it is no node that can erase: upgrade the cluster to version 0.4.0, or check --endpoints";
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }

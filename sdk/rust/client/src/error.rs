@@ -137,7 +137,7 @@ fn is_no_node(code: Code, reason: &str, cause: &str) -> bool {
 /// Classifies a failed submission.
 pub(crate) fn classify_status(status: &Status) -> Class {
     let reason = reason_of(status);
-    let cause = status.source().map(root_cause).unwrap_or_default();
+    let cause = status.source().map_or_default(root_cause);
     if is_no_node(status.code(), &reason, &cause) {
         Class::NotANode
     } else if raftlog_proto::error::cause_of(status).is_some() {

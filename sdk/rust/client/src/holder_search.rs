@@ -52,7 +52,7 @@ impl ReplicaWithHistorySearch {
         } else if selection.has_filter() {
             format!(
                 "cannot read the whole history of these subjects: the replicators have dropped the operations before index {first_index}; \
-                 start there to read the rest (--from {first_index}), and run the cluster with --retain-all to keep everything"
+                 start there to read the rest (--from {first_index}), and run them without a --retain flag to keep everything"
             )
         } else {
             format!(

@@ -58,7 +58,8 @@
 //! # }
 //! ```
 //!
-//! [`Client::with_credentials`] connects with TLS, and with a certificate or a token of your own: see [`Credentials`].
+//! In a pod that mounts the cluster's volume, a client needs only the address. Elsewhere, [`Client::with_credentials`] connects with TLS,
+//! and with a certificate or a token: see [`Credentials`].
 //!
 //! After a failed append, [`AppendError::was_appended`] says whether the operations are in the log.
 
@@ -85,7 +86,6 @@ mod options;
 #[doc(hidden)]
 pub mod probe;
 mod results;
-mod resume_token;
 mod retry;
 mod schedule_list;
 mod security;
@@ -97,6 +97,7 @@ mod subjects;
 mod targets;
 pub mod testing;
 mod traced;
+mod volume;
 
 pub use append::{
     APPEND_OPERATIONS_MAX, Append, AppendError, Appended, Execution, NewOperation, ScheduleDueTime,

@@ -33,7 +33,7 @@ const CALLS_MAX: usize = 1;
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(10);
 /// An error without a reason that comes sooner may be from a proxy that has no route for the call.
 const PROMPT_REJECTION_MAX: Duration = Duration::from_secs(1);
-/// A connection that lacks the call is tried again after this time: its replicator or proxy may have been upgraded.
+/// A connection that lacks the call is tried again after this time: its proxy may have got a route for it.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The result of a load's attempt with `ReadMany`.
@@ -208,8 +208,7 @@ async fn send_batch(
     }
 }
 
-/// Tells the failure of a member from the lack of `ReadMany`, which has many codes: an older node denies unknown calls to clients that are
-/// limited to prefixes, and a proxy may respond with any status of HTTP.
+/// Tells the failure of a member from the lack of `ReadMany`, which has many codes: a proxy may respond with any status of HTTP.
 fn would_fail_read_too(status: &Status, took: Duration) -> bool {
     // Only an error of the connection has a source. `Read` would connect again, and wait for a member that hangs a second time.
     let is_broken = std::error::Error::source(status).is_some();

@@ -23,7 +23,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{
     channels::{ConnectionPool, EndpointConnectError},
-    connection::{GrpcConnection, status_through},
+    connection::GrpcConnection,
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
@@ -31,7 +31,6 @@ use crate::{
     leader_preference::{ReadRoutingLeaderHint, SLOW_LOAD},
     loads::BatchedSubjectReadOutcome,
     options::Options,
-    resume_token,
     retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
     schedule_list::{ScheduleListQuery, SchedulePage},
     security::{CallCredentials, CredentialProvider},
@@ -54,12 +53,11 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT_DIVISOR: u32 = 2;
 
 /// The highest feature level whose watches an archiver can follow through this reader.
-const ARCHIVER_FEATURE_LEVEL: u32 = 6;
+const ARCHIVER_FEATURE_LEVEL: u32 = 7;
 
 /// Reads committed operations. It uses any reachable replicator, and continues at the next after a failure.
 ///
-/// The client address of a node can stand for its replicator. A node of version 0.1.0 does not serve the log, and the reader then connects
-/// to the replicator that it reports.
+/// The client address of a node can stand for its replicator.
 #[derive(Clone, Debug)]
 pub struct OperationLog {
     shared: Arc<SharedLogReaderState>,
@@ -82,18 +80,17 @@ pub struct Batch {
     /// The operations in order. Without a filter there are no gaps after [`Watch::expired_through`], also between batches of the same
     /// [`Watch`].
     ///
-    /// In a watch, each has a `resume_token` that continues exactly after it, also if the replicator is of version 0.2.0.
+    /// In a watch, each has a `resume_token` that continues exactly after it.
     pub operations: Vec<LoggedOperation>,
     /// Commit index of the replicator when it sent the batch.
     pub commit_index: u64,
-    /// Token for [`OperationLog::resume`], which continues after this batch at any replicator of the cluster. `None` in a read,
-    /// and from replicators of earlier versions.
+    /// Token for [`OperationLog::resume`], which continues after this batch at any replicator of the cluster. `None` in a read.
     pub resume_token: Option<String>,
 }
 
 impl OperationLog {
     /// Creates a reader that uses these replicators. It connects with the first call, and with TLS if a replicator is
-    /// `https://HOST:PORT`.
+    /// `https://HOST:PORT` or it uses [the volume of its pod](Credentials).
     pub fn new(replicators: Vec<Endpoint>, options: Options) -> Result<Self, Error> {
         Self::with_credentials(replicators, options, Credentials::default())
     }
@@ -218,7 +215,6 @@ impl OperationLog {
     /// Returns a page of the subjects in byte order, each with its latest operation. [`SubjectPage::next`] asks for the next page.
     ///
     /// It is linearizable, and fails with [`Error::NoLongerHeld`] instead of leaving out subjects whose operations were dropped.
-    /// Replicators and nodes need version 0.3.0.
     pub async fn subjects(&self, query: SubjectQuery) -> Result<SubjectPage, Error> {
         let response = self.list(&query.0).await?;
         Ok(query.page(response))
@@ -227,7 +223,7 @@ impl OperationLog {
     /// Returns a page of the pending schedules. [`SchedulePage::next`] asks for the next page. It is linearizable.
     pub async fn schedules(&self, query: ScheduleListQuery) -> Result<SchedulePage, Error> {
         let response = self.list(&query.0).await?;
-        query.page(response)
+        Ok(query.page(response))
     }
 
     async fn list(&self, request: &ListSubjectsRequest) -> Result<ListSubjectsResponse, Error> {
@@ -238,14 +234,14 @@ impl OperationLog {
         };
         // The list borrows the state of a read, which has the rules for retries and for the search for a replicator that keeps enough.
         let mut read = self.start(Selection::new(), mode);
-        let list = |mut client: LogClient| async move { client.list_subjects(request.clone()).await };
         loop {
             let (target, status, failure) = match read.connection().await {
-                Ok((target, channel)) => match read.in_time(self.shared.call(channel, list)).await {
+                Ok((target, channel)) => match read
+                    .in_time(log_client(channel).list_subjects(request.clone()))
+                    .await
+                {
                     Ok(response) => return Ok(response.into_inner()),
                     Err(status) if status.code() == Code::Unimplemented => {
-                        let status =
-                            Status::unimplemented("its version cannot list subjects: upgrade the cluster");
                         (target, status, CallAttemptFailure::Errored(Class::NotANode))
                     }
                     Err(status) => (target, status, CallAttemptFailure::NotConnected),
@@ -278,7 +274,7 @@ impl OperationLog {
     }
 
     /// Requests the hashes of a replicator's results from `from_index` on, for a [`ResultComparison`](crate::ResultComparison). Returns
-    /// `None` from a replicator of an earlier version, whose results are unknown. Errors are not retried.
+    /// `None` if the endpoint does not serve them, as the client address of a node does not. Errors are not retried.
     pub async fn result_hashes_of(
         &self,
         replicator: &Endpoint,
@@ -309,20 +305,14 @@ impl OperationLog {
     ) -> Result<LoggedOperation, Error> {
         let request = async {
             let channel = self.shared.channel(replicator, timeout).await?;
-            let range = || ReadRequest {
+            let range = ReadRequest {
                 from_index: index,
                 to_index: index,
                 allow_stale: true,
                 ..Default::default()
             };
-            let read = |mut client: LogClient| async move { client.read(range()).await };
-            let message = self
-                .shared
-                .call(channel, read)
-                .await?
-                .into_inner()
-                .message()
-                .await?;
+            let mut stream = log_client(channel).read(range).await?.into_inner();
+            let message = stream.message().await?;
             let mut operations = message.unwrap_or_default().operations.into_iter();
             operations
                 .find(|operation| operation.index == index)
@@ -381,48 +371,14 @@ fn cluster_of(channel: GrpcConnection) -> Pin<Box<dyn Future<Output = Option<u64
     })
 }
 
-/// The replicator that a node reports, and their cluster.
-async fn replicator_of(node: GrpcConnection) -> Option<(Endpoint, u64)> {
-    let status = status_through(node).await.ok()?;
-    let replicator = Endpoint::parse(&status.replicator?.client_address).ok()?;
-    Some((replicator, status.cluster_id))
+fn log_client(channel: GrpcConnection) -> OperationLogClient<GrpcConnection> {
+    OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
-
-type LogClient = OperationLogClient<GrpcConnection>;
 
 impl SharedLogReaderState {
     async fn channel(&self, replicator: &Endpoint, timeout: Duration) -> Result<GrpcConnection, Status> {
         let connected = self.channels.get(replicator, &self.options, timeout).await;
         connected.map_err(|failed| not_connected(&failed))
-    }
-
-    /// Makes a call through this connection, or at the replicator of a node that does not serve the log.
-    async fn call<T, F>(&self, channel: GrpcConnection, call: impl Fn(LogClient) -> F) -> Result<T, Status>
-    where
-        F: Future<Output = Result<T, Status>>,
-    {
-        let client = |channel| OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let rejection = match call(client(channel.clone())).await {
-            Err(rejection) if rejection.code() == Code::Unimplemented => rejection,
-            answer => return answer,
-        };
-        let Some((replicator, cluster)) = replicator_of(channel).await else {
-            return Err(rejection);
-        };
-        let answer = async {
-            let channel = self.channel(&replicator, self.options.connect_timeout).await?;
-            // On this network, the reported address may belong to another host.
-            let status = client(channel.clone())
-                .get_log_status(GetLogStatusRequest::default())
-                .await?;
-            if status.get_ref().cluster_id != cluster {
-                return Err(Status::unavailable(format!(
-                    "{replicator} is not a replicator of this cluster"
-                )));
-            }
-            call(client(channel)).await
-        };
-        answer.await.inspect_err(|_| self.channels.forget(&replicator))
     }
 
     /// Sends a request without retries. The error identifies the replicator.
@@ -459,8 +415,7 @@ impl SharedLogReaderState {
     ) -> Result<GetLogStatusResponse, Error> {
         let request = async {
             let channel = self.channel(replicator, timeout).await?;
-            let status = |mut client: LogClient| async move { client.get_log_status(message).await };
-            Ok(self.call(channel, status).await?.into_inner())
+            Ok(log_client(channel).get_log_status(message).await?.into_inner())
         };
         self.call_once(replicator, timeout, request).await
     }
@@ -543,16 +498,11 @@ pub struct Watch {
 struct ActiveReadStream {
     endpoint: Endpoint,
     source: LogResponseStream,
-    /// Whether the request contained a resume token.
-    has_token: bool,
     since: Instant,
-    /// The request has a filter or a count, and no message has shown yet that the replicator knows these.
-    is_unconfirmed: bool,
     /// The request has a limit, so there may be matches that the stream does not send.
     has_limit: bool,
-    /// If the request has a time, the index that the replicator has found for it; 0 before its first message.
-    since_index: Option<u64>,
-    /// These three are from the latest message.
+    /// These four are from the latest message. The first is the index that the replicator has found for a time, or 0.
+    since_index: u64,
     expired_through: Option<u64>,
     expiry_checksum: u64,
     cutoffs: BTreeMap<String, u64>,
@@ -567,12 +517,11 @@ enum LogResponseStream {
 }
 
 impl ActiveReadStream {
-    /// The next message with its `searched_through`. Fails with `UNIMPLEMENTED` if the replicator has ignored a part of the request.
+    /// The next message with its `searched_through`.
     async fn message(&mut self) -> Result<Option<LogStreamMessage>, Status> {
         let message = match &mut self.source {
-            LogResponseStream::Watch(stream) => stream.message().await?.map(|mut message: WatchResponse| {
-                resume_token::complete(&mut message);
-                self.since_index = self.since_index.and(Some(message.since_index));
+            LogResponseStream::Watch(stream) => stream.message().await?.map(|message| {
+                self.since_index = message.since_index;
                 self.expired_through = Some(message.expired_through);
                 self.expiry_checksum = message.expiry_checksum;
                 self.cutoffs = message.cutoffs.into_iter().collect();
@@ -591,21 +540,11 @@ impl ActiveReadStream {
                 response.take().map(|message| self.read_message_of(message))
             }
         };
-        if self.since_index == Some(0) {
-            return Err(Status::unimplemented(
-                "its version cannot read from a time: upgrade the cluster",
-            ));
-        }
-        if std::mem::take(&mut self.is_unconfirmed) && !matches!(message, Some((_, Some(_)))) {
-            return Err(Status::unimplemented(
-                "its version cannot select operations by subject or count: upgrade the cluster",
-            ));
-        }
         Ok(message)
     }
 
     fn read_message_of(&mut self, response: ReadResponse) -> LogStreamMessage {
-        self.since_index = self.since_index.and(Some(response.since_index));
+        self.since_index = response.since_index;
         self.expired_through = Some(response.expired_through);
         self.expiry_checksum = response.expiry_checksum;
         let batch = Batch {
@@ -740,9 +679,6 @@ impl Watch {
                 }
             };
             match message {
-                Ok(Some((batch, _))) if connection.has_token && batch.resume_token.is_none() => {
-                    self.token_ignored(&connection).await?;
-                }
                 Ok(Some((batch, searched))) => {
                     let has_limit = connection.has_limit;
                     self.source = Some(connection);
@@ -762,29 +698,10 @@ impl Watch {
                     )
                     .await?;
                 }
-                Err(status)
-                    if status.code() == Code::Unimplemented
-                        && (self.selection.is_selective() || connection.since_index.is_some()) =>
-                {
-                    // Another replicator may have been upgraded.
-                    self.failed(&endpoint, &status, CallAttemptFailure::Errored(Class::NotANode))
-                        .await?;
-                }
                 Err(status) => self.broken(&connection, &status).await?,
             }
         }
         Ok(None)
-    }
-
-    /// Handles a replicator of an earlier version that ignored the resume token and started at index 1. The watch continues by index
-    /// if it knows the next index.
-    async fn token_ignored(&mut self, connection: &ActiveReadStream) -> Result<(), Error> {
-        if self.next_index.is_some() {
-            self.resume_token = None;
-            return Ok(());
-        }
-        let status = Status::unimplemented("it does not support resume tokens: upgrade it, or give an index");
-        self.broken(connection, &status).await
     }
 
     /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
@@ -817,10 +734,8 @@ impl Watch {
     fn update_selection(&mut self, source: &ActiveReadStream) {
         self.selection.expired_through = self.selection.expired_through.max(source.expired_through);
         self.selection.expiry_checksum = self.selection.expiry_checksum.max(source.expiry_checksum);
-        if let Some(index @ 1..) = source.since_index
-            && std::mem::take(&mut self.selection.since_micros) > 0
-        {
-            self.continue_at(index);
+        if source.since_index > 0 && std::mem::take(&mut self.selection.since_micros) > 0 {
+            self.continue_at(source.since_index);
         }
     }
 
@@ -918,11 +833,9 @@ impl Watch {
                 self.source = Some(ActiveReadStream {
                     endpoint: target,
                     source,
-                    has_token: matches!(self.mode, LogReadMode::Watch { .. }) && self.resume_token.is_some(),
                     since: Instant::now(),
-                    is_unconfirmed: self.selection.is_selective(),
                     has_limit: matches!(self.selection.count, ReadResultLimit::First(_)),
-                    since_index: (self.selection.since_micros > 0).then_some(0),
+                    since_index: 0,
                     expired_through: None,
                     expiry_checksum: 0,
                     cutoffs: BTreeMap::new(),
@@ -979,46 +892,42 @@ impl Watch {
         }
     }
 
-    async fn open(&self, channel: GrpcConnection) -> Result<LogResponseStream, Status> {
-        let Selection {
-            subjects,
-            prefixes,
-            since_micros,
-            allow_stale,
-            ..
-        } = &self.selection;
-        let next_index = self.next_index.unwrap_or_default();
-        let open = |mut client: LogClient| async move {
-            Ok(match self.mode {
-                LogReadMode::Watch { until_current } => {
-                    let request = WatchRequest {
-                        from_index: if self.resume_token.is_some() {
-                            0
-                        } else {
-                            next_index
-                        },
-                        until_current,
-                        allow_stale: *allow_stale,
-                        resume_token: self.resume_token.clone().unwrap_or_default(),
-                        keep_alive: !until_current,
-                        archiver: self.is_archiver,
-                        subjects: subjects.clone(),
-                        subject_prefixes: prefixes.clone(),
-                        since_micros: *since_micros,
-                        skip_expired: self.selection.skip_expired,
-                        expired_through: self.selection.expired_through,
-                        expiry_checksum: self.selection.expiry_checksum,
-                        with_holes: self.is_archiver && !self.selection.has_filter(),
-                        feature_level_max: ARCHIVER_FEATURE_LEVEL,
-                    };
-                    LogResponseStream::Watch(client.watch(request).await?.into_inner())
-                }
-                LogReadMode::Read | LogReadMode::Load | LogReadMode::Subjects | LogReadMode::Schedules => {
-                    LogResponseStream::Read(client.read(self.read_request()).await?.into_inner())
-                }
-            })
+    /// The request for the rest of a watch.
+    fn watch_request(&self, until_current: bool) -> WatchRequest {
+        let selection = &self.selection;
+        let from_index = match self.resume_token {
+            Some(_) => 0,
+            None => self.next_index.unwrap_or_default(),
         };
-        self.shared.call(channel, open).await
+        WatchRequest {
+            from_index,
+            until_current,
+            allow_stale: selection.allow_stale,
+            resume_token: self.resume_token.clone().unwrap_or_default(),
+            keep_alive: !until_current,
+            archiver: self.is_archiver,
+            subjects: selection.subjects.clone(),
+            subject_prefixes: selection.prefixes.clone(),
+            since_micros: selection.since_micros,
+            skip_expired: selection.skip_expired,
+            expired_through: selection.expired_through,
+            expiry_checksum: selection.expiry_checksum,
+            with_holes: self.is_archiver && !selection.has_filter(),
+            feature_level_max: ARCHIVER_FEATURE_LEVEL,
+        }
+    }
+
+    async fn open(&self, channel: GrpcConnection) -> Result<LogResponseStream, Status> {
+        let mut client = log_client(channel);
+        Ok(match self.mode {
+            LogReadMode::Watch { until_current } => {
+                let request = self.watch_request(until_current);
+                LogResponseStream::Watch(client.watch(request).await?.into_inner())
+            }
+            LogReadMode::Read | LogReadMode::Load | LogReadMode::Subjects | LogReadMode::Schedules => {
+                LogResponseStream::Read(client.read(self.read_request()).await?.into_inner())
+            }
+        })
     }
 
     /// Checks that a batch continues the previous batch, and moves on.
@@ -1101,13 +1010,14 @@ impl Watch {
         let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let held_from = first_index_of(status);
         self.holders.failed(target, held_from);
-        if failure == CallAttemptFailure::Errored(Class::NotANode) {
+        let is_unusable = failure == CallAttemptFailure::Errored(Class::NotANode);
+        if is_unusable {
             self.holders.rule_out(target);
         }
         let message = describe(status);
         let next = self.next_description();
         let is_silent = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
-        if !is_silent || !reason_of(status).is_empty() {
+        if !is_silent || is_unusable || !reason_of(status).is_empty() {
             self.explained = Some((target.clone(), message.clone()));
         }
         let (target, message) = self

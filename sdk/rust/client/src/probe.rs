@@ -20,7 +20,7 @@ use crate::{
 /// A node gets less time than its caller waits. This part of the timeout is left for its response to arrive.
 const RESPONSE_TIMEOUT_DIVISOR: u32 = 4;
 
-/// A call that changes nothing, and that a follower of any version completes only with its leader.
+/// A call that changes nothing, and that a follower completes only with its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderCall {
     /// A stream of no operations. It needs the permission `submit`.
@@ -43,7 +43,8 @@ pub enum Confirmation {
 }
 
 impl Client {
-    /// Asks the node at `through` for the status of another member. Nodes up to version 0.2.0 return their own.
+    /// Asks the node at `through` for the status of another member. That node gets the client's token, so it has to be known to belong to
+    /// the cluster.
     #[doc(hidden)]
     pub async fn probe_member(
         &self,
@@ -59,7 +60,7 @@ impl Client {
         let failed = |FailedCallAttempt { cause, message, .. }| ProbeError { cause, message };
         let fetch = async {
             let channel = self.connect(through, timeout).await.map_err(failed)?;
-            match operations(channel.without_token()).get_status(request).await {
+            match operations(channel).get_status(request).await {
                 Ok(response) => Ok(response.into_inner().status.unwrap_or_default()),
                 Err(status) if reason_of(&status) == reason::FORWARD_BROKEN => Err(ProbeError {
                     cause: Cause::MemberSilent,
@@ -72,12 +73,13 @@ impl Client {
         answer.unwrap_or_else(|_| Err(failed(FailedCallAttempt::timed_out())))
     }
 
-    /// Requests the status of a node with the client's token, without which a cluster that is shared by prefixes leaves out its hashes. The
-    /// node has to be known to belong to the cluster.
+    /// Requests the status of a node with the client's token, without which a cluster leaves out the messages of executors, and its
+    /// hashes if it is shared by prefixes. The node has to be known to belong to the cluster. `None` without a token, and after a failure.
     #[doc(hidden)]
     pub async fn status_with_token(&self, endpoint: &Endpoint, timeout: Duration) -> Option<NodeStatus> {
         let fetch = async {
             let channel = self.connect(endpoint, timeout).await.ok()?;
+            channel.identity().token()?;
             let response = operations(channel).get_status(GetStatusRequest {}).await;
             response.ok()?.into_inner().status
         };

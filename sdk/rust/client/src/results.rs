@@ -39,9 +39,8 @@ pub struct ResultDifference {
 }
 
 impl ResultComparison {
-    /// Compares the results of members that responded to `GetResultHashes`. Members that did not respond, or have no hashes because they
-    /// are of an earlier version, are left out of `responses`, but count in `members`, of which a majority is needed to call others a
-    /// minority.
+    /// Compares the results of members that responded to `GetResultHashes`. Members that did not respond are left out of `responses`,
+    /// but count in `members`, of which a majority is needed to call others a minority.
     ///
     /// Responses of other clusters than `cluster_id` are ignored, and so is everything in a response after indexes that do not ascend.
     pub fn new(cluster_id: u64, members: usize, responses: &[GetResultHashesResponse]) -> Self {

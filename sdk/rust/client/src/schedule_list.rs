@@ -1,11 +1,6 @@
 //! The list of pending schedules.
 
-use raftlog_proto::{
-    reason,
-    v1::{ListSubjectsRequest, ListSubjectsResponse, ListedSchedule, ScheduleListing},
-};
-
-use crate::{append::SCHEDULES_UNSUPPORTED, error::Error};
+use raftlog_proto::v1::{ListSubjectsRequest, ListSubjectsResponse, ListedSchedule, ScheduleListing};
 
 /// Selects a page for [`OperationLog::schedules`](crate::OperationLog::schedules).
 #[derive(Clone, Debug, PartialEq)]
@@ -43,6 +38,17 @@ impl ScheduleListQuery {
         })
     }
 
+    /// Only the schedules whose `SUBJECT#NAME` is after this text in byte order.
+    pub fn after(mut self, after: impl Into<String>) -> Self {
+        self.0.after = after.into();
+        self
+    }
+
+    /// The text after which the page begins; empty for the first page.
+    pub fn begins_after(&self) -> &str {
+        &self.0.after
+    }
+
     /// At most this many schedules in a page, up to 1,000. 0 means 100.
     pub fn limit(mut self, count: u32) -> Self {
         self.0.limit = count;
@@ -56,23 +62,14 @@ impl ScheduleListQuery {
     }
 
     /// The page that this query has got.
-    pub(crate) fn page(mut self, response: ListSubjectsResponse) -> Result<SchedulePage, Error> {
-        if !response.lists_schedules {
-            return Err(Error::Refused {
-                reason: reason::FEATURE_UNAVAILABLE.to_owned(),
-                message: format!(
-                    "cannot list schedules: {SCHEDULES_UNSUPPORTED} [{}]",
-                    reason::FEATURE_UNAVAILABLE
-                ),
-            });
-        }
+    pub(crate) fn page(mut self, response: ListSubjectsResponse) -> SchedulePage {
         let has_next = !response.next.is_empty();
         self.0.after = response.next;
         self.0.to_index = response.searched_through;
-        Ok(SchedulePage {
+        SchedulePage {
             schedules: response.schedules,
             next: has_next.then_some(self),
             searched_through: response.searched_through,
-        })
+        }
     }
 }

@@ -14,7 +14,7 @@ use raftlog_tls::secrets::redacted_path;
 use raftlog_tls::{FileChangeDetector, TlsError, ca_certificates, key_pair, text_encoding, web};
 use rustls::pki_types::CertificateDer;
 
-use crate::{credentials::Credentials, endpoint::Endpoint, error::Error};
+use crate::{credentials::Credentials, endpoint::Endpoint, error::Error, volume::SecretsVolume};
 
 /// Calls look at the files at most this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,6 +30,8 @@ struct CredentialFiles {
     certificates: FileBackedValue<raftlog_tls::TlsClient>,
     token: Option<FileBackedValue<HeaderValue>>,
     checked_at: Instant,
+    /// Where the files are, if the program has named none.
+    volume: Option<SecretsVolume>,
 }
 
 /// The certificates and the token that a call uses. Without TLS there are none.
@@ -40,9 +42,20 @@ pub(crate) struct CallCredentials {
 }
 
 impl CredentialProvider {
-    /// Reads the files, if the credentials or an endpoint ask for TLS.
+    /// Reads the files, if the credentials or an endpoint ask for TLS, or the volume is used.
     pub(crate) fn new(credentials: Credentials, endpoints: &[Endpoint]) -> Result<Self, Error> {
-        if !credentials.has_tls && !endpoints.iter().any(Endpoint::is_tls) {
+        let mut credentials = credentials.with_schemes_of(endpoints);
+        let volume = if credentials.may_use_volume() {
+            SecretsVolume::find()?
+        } else {
+            None
+        };
+        if let Some(volume) = &volume {
+            credentials = credentials
+                .with_authorities(volume.ca_file())
+                .with_token_file(volume.token_file());
+        }
+        if !credentials.has_tls {
             credentials.check_without_tls()?;
             return Ok(Self(None));
         }
@@ -56,7 +69,14 @@ impl CredentialProvider {
             certificates: FileBackedValue::new(paths, move || read_certificates(&credentials))?,
             token: token.transpose()?,
             checked_at: Instant::now(),
+            volume,
         }))))
+    }
+
+    /// The end of the message about a failed handshake, if the volume is used.
+    pub(crate) fn volume_advice(&self) -> Option<String> {
+        let files = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        files.volume.as_ref().map(SecretsVolume::advice)
     }
 
     /// The identity for the next call.

@@ -61,7 +61,7 @@ impl Selection {
     }
 
     /// Starts with the first operation at or after this time, but not before [`Selection::from_index`]. If there is none yet, it starts
-    /// with the next operation. Replicators and nodes need version 0.3.0.
+    /// with the next operation.
     pub fn since(mut self, time: SystemTime) -> Self {
         let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         self.since_micros = u64::try_from(nanos.div_ceil(1_000)).unwrap_or(u64::MAX);
@@ -130,7 +130,7 @@ impl Selection {
         has_only_subjects && self.since_micros == 0 && self.to_index == 0 && !self.allow_stale
     }
 
-    /// Whether it has anything that replicators of version 0.1.0 ignore.
+    /// Whether it has a filter or a count, so that the indexes of its operations may have gaps.
     pub(crate) fn is_selective(&self) -> bool {
         self.has_filter() || self.count != ReadResultLimit::All
     }

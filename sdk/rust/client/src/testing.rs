@@ -89,9 +89,9 @@ impl DevServer {
         &self.address
     }
 
-    /// A new client with the default options.
+    /// A new client with the default options. It does not use the volume of a pod.
     pub fn client(&self) -> Result<Client, Error> {
-        let nodes = Endpoint::parse_list(&self.address).map_err(Error::Invalid)?;
+        let nodes = Endpoint::parse_list(&format!("http://{}", self.address)).map_err(Error::Invalid)?;
         Client::new(nodes, Options::default())
     }
 }

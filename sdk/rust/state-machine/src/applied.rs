@@ -33,6 +33,8 @@ pub struct AppliedOperation {
     pub submitter: String,
     /// Whether the next operation belongs to the same submission.
     pub submission_continues: bool,
+    /// The ID that a fired schedule or an output has from its cause; otherwise empty.
+    pub derived_id: String,
 }
 
 impl AppliedOperation {
@@ -65,6 +67,14 @@ impl AppliedOperation {
         self.submitter == OUTPUT_SUBMITTER
     }
 
+    /// Tells this operation from all others. It stays after a restore, also if that makes a schedule fire again.
+    pub fn id(&self) -> String {
+        if self.derived_id.is_empty() {
+            return format!("{}-{}", self.index, self.time_micros);
+        }
+        self.derived_id.clone()
+    }
+
     pub(crate) fn received(operation: v1::AppliedOperation) -> Self {
         Self {
             index: operation.index,
@@ -75,6 +85,7 @@ impl AppliedOperation {
             time_micros: operation.time_micros,
             submitter: operation.submitter,
             submission_continues: operation.submission_continues,
+            derived_id: operation.derived_id,
         }
     }
 }

@@ -89,6 +89,7 @@ impl<S: State> InMemory<S> {
         if operation.is_tick() {
             return Vec::new();
         }
+        self.timers.begin_operation(operation);
         self.state.apply(operation, &mut self.timers)
     }
 }
@@ -183,7 +184,11 @@ impl<S: State> StateMachine for InMemory<S> {
     }
 
     fn queued_output(&mut self, number: u64) -> Result<Option<Output>, Failed> {
-        Ok(self.timers.outputs.get(number).cloned())
+        Ok(self.timers.outputs.get(number).map(|it| it.output.clone()))
+    }
+
+    fn output_cause(&mut self, number: u64) -> Result<Option<String>, Failed> {
+        Ok(self.timers.outputs.get(number).map(|it| it.cause.clone()))
     }
 }
 
@@ -285,7 +290,7 @@ mod tests {
         apply(&mut first, &[("emits=1", 1), ("", 2), ("emits=1", 2)]);
         assert_eq!(apply(&mut first, &[("output", 3)]), [b""]);
         let json = snapshot(&mut first);
-        let outputs = r#"{"appended":1,"queue":[{"subject":"fired","headers":{"type":"t"},"data":"YQ=="}]}"#;
+        let outputs = r#"{"appended":1,"queue":[{"subject":"fired","headers":{"type":"t"},"data":"YQ==","cause":"emits@3#0"}]}"#;
         assert_eq!(
             json,
             format!(r#"{{"state":["emits@2","emits@3"],"timers":[],"outputs":{outputs}}}"#)
@@ -296,12 +301,33 @@ mod tests {
             (second.last_output(), queued),
             (Some(2), [false, false, true, false])
         );
+        assert_eq!(second.output_cause(2).unwrap().as_deref(), Some("emits@3#0"));
         apply(&mut second, &[("output", 4), ("output", 4)]);
         assert_eq!(
             second.last_output(),
             Some(3),
             "an output of another version has its number"
         );
+    }
+
+    #[test]
+    fn timer_of_a_schedule_that_fires_again_at_another_time_has_the_same_cause() {
+        for time in [1, 50] {
+            let mut first = InMemory::<RecordingTestState>::default();
+            let fired = AppliedOperation {
+                derived_id: "a".to_owned(),
+                ..AppliedOperation::new("emits=1", time)
+            };
+            first.apply(&Batch::of(first.position, [fired])).unwrap();
+            let mut second = InMemory::default();
+            let json = snapshot(&mut first);
+            second.restore(first.position, &mut json.as_bytes()).unwrap();
+            apply(&mut second, &[("", 99)]);
+            assert_eq!(
+                second.output_cause(1).unwrap().unwrap(),
+                "emits@af63dc4c8601ec8c#0"
+            );
+        }
     }
 
     #[derive(Default, Serialize, Deserialize)]

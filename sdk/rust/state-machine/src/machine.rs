@@ -102,4 +102,12 @@ pub trait StateMachine: Send + 'static {
         let _ = number;
         Ok(None)
     }
+
+    /// What has caused the queued output with this number, such as [`AppliedOperation::id`](crate::AppliedOperation::id) or
+    /// the key and deadline of a timer, and a count. No other output with the same content may have this cause. With it, the
+    /// output keeps its ID if a restored cluster appends it again.
+    fn output_cause(&mut self, number: u64) -> Result<Option<String>, Failed> {
+        let _ = number;
+        Ok(None)
+    }
 }

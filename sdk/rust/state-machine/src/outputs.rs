@@ -96,7 +96,7 @@ impl Output {
 
     /// Converts the output for the replicator. An output that is too long becomes empty, which is just as invalid. If it were sent as it
     /// is, it could exceed the size of a message and block all later outputs.
-    pub(crate) fn into_message(self) -> v1::StateMachineOutput {
+    pub(crate) fn into_message(self, cause: String) -> v1::StateMachineOutput {
         if self.bytes() > OPERATION_BYTES_MAX {
             return v1::StateMachineOutput::default();
         }
@@ -104,8 +104,18 @@ impl Output {
             data: self.data,
             subject: self.subject,
             headers: self.headers,
+            cause,
         }
     }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct QueuedOutput {
+    #[serde(flatten)]
+    pub(crate) output: Output,
+    /// Earlier versions have stored none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) cause: String,
 }
 
 /// The outputs that the state has not seen in the log yet. The SDKs for Go and Python write the same JSON.
@@ -114,7 +124,7 @@ impl Output {
 pub(crate) struct StateMachineOutbox {
     /// The number of outputs that have left the queue. Its head has the next number.
     appended: u64,
-    queue: VecDeque<Output>,
+    queue: VecDeque<QueuedOutput>,
     /// The size of `queue`.
     #[serde(skip)]
     bytes: usize,
@@ -132,26 +142,26 @@ impl StateMachineOutbox {
         self.appended.saturating_add(self.queue.len() as u64)
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<&Output> {
+    pub(crate) fn get(&self, number: u64) -> Option<&QueuedOutput> {
         let at = number.checked_sub(self.appended)?.checked_sub(1)?;
         self.queue.get(usize::try_from(at).ok()?)
     }
 
-    pub(crate) fn push(&mut self, output: Output) -> Result<(), EmitError> {
+    pub(crate) fn push(&mut self, output: Output, cause: String) -> Result<(), EmitError> {
         output.check()?;
         let bytes = self.bytes + output.bytes();
         if bytes > QUEUE_BYTES_MAX {
             return Err(EmitError::QueueFull);
         }
         self.bytes = bytes;
-        self.queue.push_back(output);
+        self.queue.push_back(QueuedOutput { output, cause });
         Ok(())
     }
 
     /// The log has the next output. It counts even if the queue is empty, so that later numbers are those of the log.
     pub(crate) fn remove(&mut self, logged: &AppliedOperation) {
         self.appended = self.appended.saturating_add(1);
-        let is_head = self.queue.front().is_some_and(|head| head.equals(logged));
+        let is_head = self.queue.front().is_some_and(|head| head.output.equals(logged));
         if !is_head && self.differing_index.is_none() && logged.index > accepted_through() {
             self.differing_index = Some(logged.index);
             warn!(
@@ -161,17 +171,21 @@ impl StateMachineOutbox {
         }
         let at = if is_head { 0 } else { self.counterpart(logged) };
         self.passed = at.max(self.passed.saturating_sub(1));
-        self.bytes -= self.queue.remove(at).map_or(0, |removed| removed.bytes());
+        self.bytes -= self.queue.remove(at).map_or(0, |removed| removed.output.bytes());
     }
 
     /// The place of an output of another version. If an added output were removed instead, the log would get this one again.
     fn counterpart(&self, logged: &AppliedOperation) -> usize {
-        let searched = || self.queue.iter().enumerate().skip(self.passed).take(SEARCHED_MAX);
+        let searched = || self.outputs().enumerate().skip(self.passed).take(SEARCHED_MAX);
         searched()
             .find(|(_, output)| output.equals(logged))
             .or_else(|| searched().find(|(_, output)| output.subject == logged.subject))
             .or_else(|| searched().next())
             .map_or(0, |(at, _)| at)
+    }
+
+    fn outputs(&self) -> impl Iterator<Item = &Output> {
+        self.queue.iter().map(|queued| &queued.output)
     }
 
     pub(crate) fn differing_index(&self) -> Option<u64> {
@@ -188,7 +202,7 @@ impl StateMachineOutbox {
 
     /// Completes a queue from a snapshot. Its difference counts only while it has outputs that the log has passed over.
     pub(crate) fn restored(self) -> Self {
-        let bytes = self.queue.iter().map(Output::bytes).sum();
+        let bytes = self.outputs().map(Output::bytes).sum();
         let passed = self.passed.min(self.queue.len());
         let differing_index = self
             .differing_index
@@ -276,7 +290,7 @@ mod tests {
             };
             let mut outputs = StateMachineOutbox::default();
             for output in listed("emitted") {
-                outputs.push(output).unwrap();
+                outputs.push(output, String::new()).unwrap();
             }
             for (index, Output { subject, data, .. }) in (1..).zip(listed("logged")) {
                 outputs.remove(&AppliedOperation {
@@ -285,7 +299,11 @@ mod tests {
                     ..AppliedOperation::new(data, 0)
                 });
             }
-            assert_eq!(outputs.queue, listed("left"), "{case}");
+            assert_eq!(
+                outputs.outputs().cloned().collect::<Vec<_>>(),
+                listed("left"),
+                "{case}"
+            );
             assert_eq!(outputs.differing_index.unwrap_or(0), case["differing"], "{case}");
         }
     }
@@ -295,8 +313,8 @@ mod tests {
         let mut outputs = StateMachineOutbox::default();
         let mut saved = String::new();
         for index in (1..).take(SEARCHED_MAX + 1) {
-            outputs.push(Output::new("added", "x")).unwrap();
-            outputs.push(Output::new("", "old")).unwrap();
+            outputs.push(Output::new("added", "x"), String::new()).unwrap();
+            outputs.push(Output::new("", "old"), String::new()).unwrap();
             outputs.remove(&AppliedOperation {
                 index,
                 ..AppliedOperation::new("old", 0)
@@ -306,7 +324,7 @@ mod tests {
                 .unwrap()
                 .restored();
         }
-        assert!(outputs.queue.iter().all(|output| output.subject == "added"));
+        assert!(outputs.outputs().all(|output| output.subject == "added"));
         assert!(saved.ends_with(r#""passed":257,"differing_index":1}"#));
         assert_eq!(
             StateMachineOutbox { passed: 0, ..outputs }
@@ -318,7 +336,12 @@ mod tests {
 
     #[test]
     fn output_that_is_too_long_is_sent_empty() {
-        let sent = |bytes: usize| Output::new("", vec![0_u8; bytes]).into_message().data.len();
+        let sent = |bytes: usize| {
+            Output::new("", vec![0_u8; bytes])
+                .into_message(String::new())
+                .data
+                .len()
+        };
         assert_eq!((sent(1 << 20), sent(9 << 20)), (1 << 20, 0));
     }
 
@@ -327,11 +350,14 @@ mod tests {
         let mut outputs = StateMachineOutbox::default();
         let large = Output::new("", vec![0_u8; 1 << 20]);
         for _ in 0..64 {
-            outputs.push(large.clone()).unwrap();
+            outputs.push(large.clone(), String::new()).unwrap();
         }
         let mut outputs = StateMachineOutbox { bytes: 0, ..outputs }.restored();
-        assert_eq!(outputs.push(Output::new("", "x")), Err(EmitError::QueueFull));
+        assert_eq!(
+            outputs.push(Output::new("", "x"), String::new()),
+            Err(EmitError::QueueFull)
+        );
         outputs.remove(&AppliedOperation::default());
-        assert_eq!((outputs.push(large), outputs.last()), (Ok(()), 65));
+        assert_eq!((outputs.push(large, String::new()), outputs.last()), (Ok(()), 65));
     }
 }

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::failure::stopping;
 use crate::restore::{self, SnapshotPieceReader};
 use crate::worker::{StateMachineCall, StateMachineHandle};
-use crate::{Output, apply, snapshot};
+use crate::{apply, snapshot};
 
 /// Responses that wait for flow control.
 const RESPONSES_MAX: usize = 4;
@@ -80,9 +80,7 @@ impl StateMachine for StateMachineGrpcService {
         let response = self.0.call(|answer| StateMachineCall::Outputs(after, answer));
         let outputs = response.await.map_err(|_| stopping())?;
         let outputs = outputs.map_err(|failed| failed.status())?;
-        Ok(Response::new(StateMachineOutputsResponse {
-            outputs: outputs.into_iter().map(Output::into_message).collect(),
-        }))
+        Ok(Response::new(StateMachineOutputsResponse { outputs }))
     }
 
     async fn query(

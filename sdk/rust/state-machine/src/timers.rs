@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::AppliedOperation;
 use crate::outputs::{EmitError, Output, StateMachineOutbox};
 
 /// The latest deadline, as in the SDKs for Go and Python, which read the same snapshots.
@@ -21,7 +22,15 @@ pub struct Timers {
     /// Has the same timers as `deadlines`.
     queue: BTreeSet<(u64, String)>,
     deadlines: BTreeMap<String, u64>,
+    /// For a timer that was set while `may_recur`: a hash of that cause, because its deadline may differ after a restore.
+    origins: BTreeMap<String, String>,
     pub(crate) outputs: StateMachineOutbox,
+    /// The operation or timer that is being handled, in the same form as in the SDKs for Go and Python.
+    cause: String,
+    /// A restored cluster may handle it again, at another time.
+    may_recur: bool,
+    /// The number of its outputs.
+    emitted: u64,
 }
 
 /// A timer in a snapshot.
@@ -30,6 +39,14 @@ pub struct Timers {
 pub(crate) struct SavedTimer<K> {
     key: K,
     at_micros: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<K>,
+}
+
+/// FNV-1a with 64 bits, as in the SDKs for Go and Python.
+fn hash_of(text: &str) -> String {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
 }
 
 impl Timers {
@@ -51,12 +68,14 @@ impl Timers {
     /// A deadline that is not in the future becomes the next microsecond, so a timer that sets itself again does not block the operation.
     pub fn set_at(&mut self, key: impl Into<String>, at_micros: u64) {
         let earliest = self.now_micros.saturating_add(1);
-        self.insert(key.into(), at_micros.min(DEADLINE_MAX).max(earliest));
+        let origin = self.may_recur.then(|| hash_of(&self.cause));
+        self.insert(key.into(), at_micros.min(DEADLINE_MAX).max(earliest), origin);
     }
 
     /// Removes a timer, if there is one with this key.
     pub fn cancel(&mut self, key: &str) {
         if let Some((key, at)) = self.deadlines.remove_entry(key) {
+            self.origins.remove(&key);
             self.queue.remove(&(at, key));
         }
     }
@@ -76,14 +95,26 @@ impl Timers {
         let headers = headers
             .iter()
             .map(|&(name, value)| (name.to_owned(), value.to_owned()));
-        self.outputs.push(Output {
+        let output = Output {
             headers: headers.collect(),
             ..Output::new(subject, data)
-        })
+        };
+        self.outputs
+            .push(output, format!("{}#{}", self.cause, self.emitted))?;
+        self.emitted += 1;
+        Ok(())
     }
 
-    fn insert(&mut self, key: String, at_micros: u64) {
+    /// The next outputs and timers are caused by this operation.
+    pub(crate) fn begin_operation(&mut self, operation: &AppliedOperation) {
+        self.cause = operation.id();
+        self.may_recur = !operation.derived_id.is_empty();
+        self.emitted = 0;
+    }
+
+    fn insert(&mut self, key: String, at_micros: u64, origin: Option<String>) {
         self.cancel(&key);
+        self.origins.extend(origin.map(|origin| (key.clone(), origin)));
         self.deadlines.insert(key.clone(), at_micros);
         self.queue.insert((at_micros, key));
     }
@@ -99,7 +130,12 @@ impl Timers {
     /// Removes the next timer that is due, and returns its key.
     pub(crate) fn take_due(&mut self) -> Option<String> {
         self.earliest().filter(|&at| at <= self.now_micros)?;
-        let (_, key) = self.queue.pop_first()?;
+        let (at, key) = self.queue.pop_first()?;
+        // New deadlines are in the future, so a key fires only once with each.
+        let origin = self.origins.remove(&key).unwrap_or_else(|| at.to_string());
+        self.cause = format!("{key}@{origin}");
+        self.may_recur = true;
+        self.emitted = 0;
         self.deadlines.remove(&key);
         Some(key)
     }
@@ -109,6 +145,7 @@ impl Timers {
         let saved = self.queue.iter().map(|(at, key)| SavedTimer {
             key: key.as_str(),
             at_micros: *at,
+            origin: self.origins.get(key).map(String::as_str),
         });
         saved.collect()
     }
@@ -118,8 +155,8 @@ impl Timers {
             outputs: outputs.restored(),
             ..Self::default()
         };
-        for SavedTimer { key, at_micros } in saved {
-            timers.insert(key, at_micros);
+        for timer in saved {
+            timers.insert(timer.key, timer.at_micros, timer.origin);
         }
         timers
     }

@@ -3,11 +3,12 @@
 use std::thread;
 
 use bytes::Bytes;
+use raftlog_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 use tracing::error;
 
 use crate::restore::SnapshotPieceReader;
-use crate::{Batch, Failed, Output, Position, QueryError, Snapshot, StateMachine};
+use crate::{Batch, Failed, Position, QueryError, Snapshot, StateMachine};
 
 /// Calls that wait for the thread; each connection has a few at most.
 const CALLS_MAX: usize = 64;
@@ -27,7 +28,7 @@ pub(crate) enum StateMachineCall {
     Query(Bytes, oneshot::Sender<(Position, Result<Vec<u8>, QueryError>)>),
     Snapshot(oneshot::Sender<Result<(Position, Snapshot), Failed>>),
     /// The outputs after this number.
-    Outputs(u64, oneshot::Sender<Result<Vec<Output>, Failed>>),
+    Outputs(u64, oneshot::Sender<Result<Vec<v1::StateMachineOutput>, Failed>>),
     Restore {
         position: Position,
         pieces: SnapshotPieceReader,
@@ -224,7 +225,7 @@ impl<M: StateMachine> StateMachineThread<M> {
         }
     }
 
-    fn outputs(&mut self, after: u64) -> Result<Vec<Output>, Failed> {
+    fn outputs(&mut self, after: u64) -> Result<Vec<v1::StateMachineOutput>, Failed> {
         let mut outputs = Vec::new();
         let mut bytes = 0;
         for number in (1..=OUTPUTS_MAX).map_while(|count| after.checked_add(count)) {
@@ -232,7 +233,8 @@ impl<M: StateMachine> StateMachineThread<M> {
                 break;
             };
             bytes += output.bytes();
-            outputs.push(output);
+            let cause = self.machine.output_cause(number)?;
+            outputs.push(output.into_message(cause.unwrap_or_default()));
             if bytes >= OUTPUTS_BYTES {
                 break;
             }

@@ -97,10 +97,7 @@ impl Benchmark for ExpiryBenchArgs {
     }
 
     async fn measure(&self, case: ExpiryBenchCase, programs: &Path) -> Result<BenchSample> {
-        let mut flags = ExtraServerFlags {
-            node: vec!["--retain-all".into()],
-            replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]],
-        };
+        let mut flags = ExtraServerFlags::keeping_history(&self.common, programs, 1);
         if case == ExpiryBenchCase::Expiring {
             flags
                 .node

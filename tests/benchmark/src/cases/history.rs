@@ -87,10 +87,7 @@ impl Benchmark for HistoryBenchArgs {
             HistoryBenchCase::WithSubjects(length) => (length, true),
             HistoryBenchCase::WithoutSubjects(length) => (length, false),
         };
-        let flags = ExtraServerFlags {
-            node: vec!["--retain-all".into()],
-            replicators: vec![vec!["--retain-all".into()]],
-        };
+        let flags = ExtraServerFlags::keeping_history(&self.common, programs, 1);
         let mut cluster =
             BenchCluster::start(BenchServers::new(&self.common, 1).await?, programs, flags).await?;
         let began = Instant::now();

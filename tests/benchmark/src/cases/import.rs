@@ -87,11 +87,11 @@ impl Benchmark for ImportBenchArgs {
     async fn measure(&self, case: ImportBenchCase, programs: &Path) -> Result<BenchSample> {
         let servers = BenchServers::new(&self.common, self.sizes.members).await?;
         let flags = ExtraServerFlags {
-            node: Vec::new(),
             replicators: servers
                 .members()
                 .map(|_| vec![flag("executor", "none")])
                 .collect(),
+            ..ExtraServerFlags::default()
         };
         let cluster = BenchCluster::start(servers, programs, flags).await?;
         let operations = match case {

@@ -1,4 +1,4 @@
-//! Measures the cost of setting, keeping, firing and cancelling schedules, in an event store of three members.
+//! Measures the cost of setting, keeping, firing and cancelling schedules, in a cluster of three members.
 
 use std::{
     path::Path,
@@ -25,7 +25,7 @@ use crate::{
     generator::on_one_thread,
     results::{BenchSample, P50, P99, RATE},
     rounds::{self, Benchmark},
-    server::{BenchServers, flag},
+    server::BenchServers,
     statistics::{SampleQuantiles, to_f64},
 };
 
@@ -108,10 +108,7 @@ impl Benchmark for ScheduleBenchArgs {
     }
 
     async fn measure(&self, case: ScheduleBenchCase, programs: &Path) -> Result<BenchSample> {
-        let flags = ExtraServerFlags {
-            node: vec!["--retain-all".into()],
-            replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]; usize::from(MEMBERS)],
-        };
+        let flags = ExtraServerFlags::keeping_history(&self.common, programs, MEMBERS);
         let servers = BenchServers::new(&self.common, MEMBERS).await?;
         let cluster = &mut BenchCluster::start(servers, programs, flags).await?;
         match case {

@@ -1,6 +1,6 @@
 //! Measures callers that each wait for their own response, and share one connection to the leader. A failed operation fails the run.
 //!
-//! Each operation has random bytes of its own, so no system saves disk space by compression.
+//! Each operation has random bytes of its own, so no system saves disk space by compression. The servers print into files.
 
 use std::{
     ffi::OsString,
@@ -32,6 +32,9 @@ use crate::{
     usage::{self, ResourceUsage},
 };
 
+/// Number of subjects of the case `subjects`.
+const SUBJECTS: u32 = 100_000;
+
 #[derive(Debug, Args)]
 #[command(mut_arg("duration", |duration| duration.default_value("20s")))]
 pub(crate) struct ThroughputBenchArgs {
@@ -47,9 +50,10 @@ pub(crate) struct ThroughputBenchArgs {
     /// Number of callers, each with one operation at a time
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     clients: u16,
-    /// Executor of all cases but executed. Like etcd and JetStream, none prints nothing; version 0.2.0 does not have it
-    #[arg(long, value_name = "EXECUTOR", default_value = "log", value_parser = ["log", "none"])]
-    executor: String,
+    /// Executor of all cases but executed. Like etcd and JetStream, none prints nothing. The baseline then also gets --retain-all, so that
+    /// both builds do the same work [default: no flag for this build, and only --executor none for the baseline]
+    #[arg(long, value_name = "EXECUTOR", value_parser = ["log", "none"])]
+    executor: Option<String>,
     /// Fail if the rate of a case is below this share of the baseline's, by the median of the rounds
     #[arg(long, value_name = "RATIO", requires = "baseline")]
     min_ratio: Option<f64>,
@@ -65,8 +69,8 @@ pub(crate) struct ThroughputBenchArgs {
 pub(crate) enum ThroughputBenchCase {
     /// The Rust SDK, which sends concurrent calls in one request
     Sdk,
-    /// The same with --retain-all
-    RetainAll,
+    /// The same, with one of 100,000 subjects for each operation
+    Subjects,
     /// The Rust SDK, waiting until a trivial state machine has executed each operation
     Executed,
     /// A bare gRPC call for each operation, from Rust
@@ -100,7 +104,7 @@ impl Benchmark for ThroughputBenchArgs {
     fn comparisons(&self) -> Vec<(ThroughputBenchCase, ThroughputBenchCase)> {
         let own = [
             ThroughputBenchCase::Sdk,
-            ThroughputBenchCase::RetainAll,
+            ThroughputBenchCase::Subjects,
             ThroughputBenchCase::Executed,
             ThroughputBenchCase::Unary,
             ThroughputBenchCase::GoSdk,
@@ -108,13 +112,33 @@ impl Benchmark for ThroughputBenchArgs {
         ];
         let with_peers = own.map(|own| [(own, ThroughputBenchCase::Etcd), (own, ThroughputBenchCase::Nats)]);
         let mut pairs = with_peers.concat();
-        pairs.push((ThroughputBenchCase::RetainAll, ThroughputBenchCase::Sdk));
+        pairs.push((ThroughputBenchCase::Subjects, ThroughputBenchCase::Sdk));
         pairs
     }
 
     async fn measure(&self, case: ThroughputBenchCase, programs: &Path) -> Result<BenchSample> {
+        let executor = self.executor.as_ref().map(|executor| flag("executor", executor));
+        let flags = self.server_flags(None, executor);
+        self.with_flags(case, programs, flags).await
+    }
+
+    async fn measure_baseline(&self, case: ThroughputBenchCase, programs: &Path) -> Result<BenchSample> {
+        let retain_all = self.executor.is_some().then(|| "--retain-all".into());
+        let executor = flag("executor", self.executor.as_deref().unwrap_or("none"));
+        let flags = self.server_flags(retain_all, Some(executor));
+        self.with_flags(case, programs, flags).await
+    }
+}
+
+impl ThroughputBenchArgs {
+    async fn with_flags(
+        &self,
+        case: ThroughputBenchCase,
+        programs: &Path,
+        flags: ExtraServerFlags,
+    ) -> Result<BenchSample> {
         let one = self
-            .on_new_cluster(case, programs, LoadGeneratorThreads::One)
+            .on_new_cluster(case, programs, flags.clone(), LoadGeneratorThreads::One)
             .await?;
         if !matches!(
             case,
@@ -127,21 +151,21 @@ impl Benchmark for ThroughputBenchArgs {
         }
         // A Go client also runs on all threads, and the faster run counts.
         let all = self
-            .on_new_cluster(case, programs, LoadGeneratorThreads::All)
+            .on_new_cluster(case, programs, flags, LoadGeneratorThreads::All)
             .await?;
         Ok(if rate(&one) > rate(&all) { one } else { all })
     }
-}
 
-impl ThroughputBenchArgs {
     /// `threads` applies only to the Go clients.
     async fn on_new_cluster(
         &self,
         case: ThroughputBenchCase,
         programs: &Path,
+        flags: ExtraServerFlags,
         threads: LoadGeneratorThreads,
     ) -> Result<BenchSample> {
         let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
+        servers.keep_output();
         let all = servers.members().collect();
         match case {
             ThroughputBenchCase::Etcd => {
@@ -153,7 +177,7 @@ impl ThroughputBenchArgs {
                 self.go("nats", all, threads, &mut servers).await
             }
             ThroughputBenchCase::GoSdk | ThroughputBenchCase::GoUnary => {
-                let mut cluster = BenchCluster::start(servers, programs, self.server_flags(case)).await?;
+                let mut cluster = BenchCluster::start(servers, programs, flags).await?;
                 let client = if case == ThroughputBenchCase::GoSdk {
                     "raftlog"
                 } else {
@@ -169,23 +193,20 @@ impl ThroughputBenchArgs {
                 self.rust(case, BenchCluster::start(servers, programs, flags).await?)
                     .await
             }
-            ThroughputBenchCase::Sdk | ThroughputBenchCase::RetainAll | ThroughputBenchCase::Unary => {
-                let cluster = BenchCluster::start(servers, programs, self.server_flags(case)).await?;
+            ThroughputBenchCase::Sdk | ThroughputBenchCase::Subjects | ThroughputBenchCase::Unary => {
+                let cluster = BenchCluster::start(servers, programs, flags).await?;
                 self.rust(case, cluster).await
             }
         }
     }
 
-    fn server_flags(&self, case: ThroughputBenchCase) -> ExtraServerFlags {
-        let mut node = Vec::new();
-        let mut replicator = vec![flag("executor", &self.executor)];
-        if case == ThroughputBenchCase::RetainAll {
-            node.push("--retain-all".into());
-            replicator.push("--retain-all".into());
-        }
+    /// `retention` is for all nodes and replicators.
+    fn server_flags(&self, retention: Option<OsString>, executor: Option<OsString>) -> ExtraServerFlags {
+        let replicator = retention.iter().cloned().chain(executor).collect();
         ExtraServerFlags {
-            node,
+            node: retention.into_iter().collect(),
             replicators: vec![replicator; usize::from(self.sizes.members)],
+            ..ExtraServerFlags::default()
         }
     }
 
@@ -220,6 +241,7 @@ impl ThroughputBenchArgs {
                     Arc::new(LoadTestUnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
                 }
                 ThroughputBenchCase::Executed => Arc::new(AwaitExecutionLoadConnection(cluster.client()?)),
+                ThroughputBenchCase::Subjects => Arc::new(RandomSubjectLoadConnection(cluster.client()?)),
                 _ => Arc::new(cluster.client()?),
             };
             let connection: Arc<dyn LoadTestConnection> = Arc::new(RandomPayloadLoadConnection(connection));
@@ -280,6 +302,24 @@ impl LoadTestConnection for RandomPayloadLoadConnection {
         let mut data = vec![0_u8; operation.len()];
         rand::fill(data.as_mut_slice());
         self.0.write(data.into())
+    }
+}
+
+/// Appends each operation to a random subject.
+struct RandomSubjectLoadConnection(Client);
+
+impl LoadTestConnection for RandomSubjectLoadConnection {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
+        let subject = format!("orders/{}", rand::random_range(0..SUBJECTS));
+        let append = Append::new([NewOperation::new(operation).subject(subject)]);
+        async move {
+            self.0
+                .append(append)
+                .await
+                .map(drop)
+                .map_err(LoadTestWriteError::Append)
+        }
+        .boxed()
     }
 }
 

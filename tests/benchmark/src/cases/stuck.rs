@@ -193,15 +193,13 @@ impl<'a> StuckSubjectsRun<'a> {
     async fn prepare(flags: &'a StuckSubjectsBenchArgs, stuck: u64, programs: &Path) -> Result<Self> {
         // One consumer may take four fifths of the pool.
         let pool = flag("open-queues-max", stuck.div_ceil(4) * 5);
-        let server_flags = ExtraServerFlags {
-            // With a narrow range, chance adds little to the pause of a failover.
-            node: vec![
-                "--retain-all".into(),
-                flag("election-timeout", "1s..1300ms"),
-                flag("heartbeat-interval", "100ms"),
-            ],
-            replicators: vec![vec!["--retain-all".into(), flag("executor", "none"), pool]; MEMBERS.into()],
-        };
+        let mut server_flags = ExtraServerFlags::keeping_history(&flags.common, programs, MEMBERS);
+        for replicator in &mut server_flags.replicators {
+            replicator.push(pool.clone());
+        }
+        // With a narrow range, chance adds little to the pause of a failover.
+        server_flags.node.push(flag("election-timeout", "1s..1300ms"));
+        server_flags.node.push(flag("heartbeat-interval", "100ms"));
         let servers = BenchServers::new(&flags.common, MEMBERS).await?;
         let mut cluster = BenchCluster::start(servers, programs, server_flags).await?;
         cluster

@@ -76,10 +76,7 @@ impl Benchmark for SubjectListBenchArgs {
             SubjectListBenchCase::Subjects(count) => (count, count),
             SubjectListBenchCase::Busy(count) => (FEW, FEW + count),
         };
-        let flags = ExtraServerFlags {
-            node: vec!["--retain-all".into()],
-            replicators: vec![vec!["--retain-all".into()]],
-        };
+        let flags = ExtraServerFlags::keeping_history(&self.common, programs, 1);
         let mut cluster =
             BenchCluster::start(BenchServers::new(&self.common, 1).await?, programs, flags).await?;
         let subjects = |number| Some(subject(if number < subjects { number } else { 0 }));

@@ -17,7 +17,7 @@ use crate::{
     flags::{BenchSizeFlags, CommonBenchFlags, operation},
     results::BenchSample,
     rounds::{self, Benchmark},
-    server::{BenchServers, PortPurpose, flag},
+    server::{BenchServers, PortPurpose},
     statistics::{MedianAndRange, SampleQuantiles, to_f64},
 };
 
@@ -99,11 +99,7 @@ impl Benchmark for TimeoutBenchArgs {
 
     async fn measure(&self, case: TimeoutBenchCase, programs: &Path) -> Result<BenchSample> {
         let servers = BenchServers::new(&self.common, self.sizes.members).await?;
-        let of_replicator = vec!["--retain-all".into(), flag("executor", "none")];
-        let flags = ExtraServerFlags {
-            node: vec!["--retain-all".into()],
-            replicators: vec![of_replicator; self.sizes.members.into()],
-        };
+        let flags = ExtraServerFlags::keeping_history(&self.common, programs, self.sizes.members);
         let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         match case {
             TimeoutBenchCase::Waiting(count) => self.measure_waiting(&mut cluster, count).await,

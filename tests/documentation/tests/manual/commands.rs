@@ -62,6 +62,34 @@ fn commands_of_the_schedules_guide_pass() {
     run_in_second_terminal("docs/guides/schedules.md");
 }
 
+#[test_support::test]
+fn the_first_backup_of_the_manual_has_the_events() {
+    let _network = network();
+    let page = "docs/operating/backup.md";
+    let [archive, restore, snapshot, ..] = &manual::blocks(page, "shell")[..] else {
+        panic!("expected the commands of an archive, its restore, and a snapshot");
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display();
+    let enter = format!("export PATH=\"$PWD/target/debug:$PATH\"\ncd '{path}'\n");
+    let submit = "raftctl submit --subject orders/1";
+
+    let original = QuickstartDemoProcess::start("cargo run -- dev");
+    run(
+        page,
+        &format!("{enter}{submit} placed\n{archive}{submit} paid\n{archive}{snapshot}"),
+    );
+    original.stop();
+
+    run(page, &format!("{enter}{restore}"));
+    let restored = QuickstartDemoProcess::start(&format!("cargo run -- dev --data-dir '{path}/restored'"));
+    run(
+        page,
+        &format!("{enter}test \"$(raftctl watch --subject orders/1 -o raw | xargs)\" = 'placed paid'"),
+    );
+    restored.stop();
+}
+
 /// The first block of the page starts the cluster.
 fn run_in_second_terminal(page: &str) {
     let _network = network();

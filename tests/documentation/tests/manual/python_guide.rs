@@ -6,7 +6,6 @@ use std::fs;
 
 use processes::python::PythonInterpreter;
 use regex::Regex;
-use test_support::requirements;
 
 use crate::commands::{blocks, network, run};
 
@@ -18,7 +17,7 @@ fn commands_of_the_python_guide_pass_and_print_what_their_comments_say() {
     let blocks = blocks(PAGE);
     let install = if std::env::var_os("RAFT_TEST_REAL_BUILD").is_some() {
         blocks[1].clone()
-    } else if python.succeeds("import setuptools, wheel, pip") {
+    } else {
         format!(
             r#"'{0}' -m pip install --quiet --no-index --no-deps --no-build-isolation --target site "$RAFTLOG/sdk/python"
             test -f site/raftlog/py.typed && test -f site/raftlog/v1/operations_pb2.pyi || exit 1
@@ -26,10 +25,6 @@ fn commands_of_the_python_guide_pass_and_print_what_their_comments_say() {
             chmod +x bin/python3 && PATH="$PWD/bin:$PATH"
             "#,
             python.interpreter()
-        )
-    } else {
-        requirements::skip(
-            "Python cannot build a wheel: install python3-pip, python3-setuptools and python3-wheel",
         )
     };
     let directory = tempfile::tempdir().unwrap();

@@ -3,8 +3,6 @@
 //! Cargo would compile all dependencies of the new project again. So its `cargo build` links the libraries of this workspace, unless
 //! `RAFT_TEST_REAL_BUILD` is set.
 
-use std::path::Path;
-
 use documentation::root;
 use regex::Regex;
 use test_support::cargo;
@@ -57,11 +55,16 @@ fn build() -> String {
             .collect::<Vec<_>>()
     };
     let sdk = libraries("state_machine").pop().unwrap();
-    let all = Path::new(&sdk).parent().unwrap().display();
+    // Each crate has a directory of its own.
+    let directories = Regex::new(r#""([^"]*)/lib\w+-[0-9a-f]+\.(?:rlib|so)""#).unwrap();
+    let all: String = directories
+        .captures_iter(&messages)
+        .map(|found| format!("-L 'dependency={}' ", &found[1]))
+        .collect();
     // Macros may have a serde of their own.
     let with_serde = |serde| {
         format!(
-            "rustc --edition 2024 -D warnings -C strip=debuginfo src/main.rs -o target/debug/locks -L 'dependency={all}' \
+            "rustc --edition 2024 -D warnings -C strip=debuginfo src/main.rs -o target/debug/locks {all}\
              --extern 'state_machine={sdk}' --extern 'serde={serde}'"
         )
     };

@@ -40,19 +40,27 @@ const SEARCHES: &[(&str, &[&str])] = &[
     ("operating/erasure", &["GDPR", "right to be forgotten"]),
     ("operating/monitoring", &["consumer lag"]),
     ("operating/recovery", &["disaster recovery"]),
+    ("operating/security", &["mTLS", "revoke"]),
     ("operating/sharing", &["multi-tenant"]),
     ("reference/consumers", &["visibility timeout"]),
     ("reference/limits", &["rate limit"]),
     ("reference/workers", &["poison message"]),
 ];
 
-/// A page in one line, without its generated tables and the targets of its links.
-fn written_text(page: &str) -> String {
-    let ignored = Regex::new(r"(?s)<!-- generated: .*?<!-- end -->|\]\([^)]*\)").unwrap();
-    let text = ignored.replace_all(&read(page), "").into_owned();
+/// Markdown in one line, without the targets of its links.
+fn visible_text(markdown: &str) -> String {
+    let targets = Regex::new(r"\]\([^)]*\)").unwrap();
+    let text = targets.replace_all(markdown, "");
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
+/// The visible text of a page, without its generated tables.
+fn written_text(page: &str) -> String {
+    let tables = Regex::new(r"(?s)<!-- generated: .*?<!-- end -->").unwrap();
+    visible_text(&tables.replace_all(&read(page), ""))
+}
+
+/// The generated tables count too, so this also checks help texts and the descriptions of metrics and fields.
 #[test_support::test]
 fn only_upgrades_and_the_changelog_name_old_versions_and_feature_levels() {
     let versions = captures(r"(?m)^## (\d\S+)", &read("CHANGELOG.md"));
@@ -63,7 +71,7 @@ fn only_upgrades_and_the_changelog_name_old_versions_and_feature_levels() {
     .unwrap();
     for page in pages::all(&root()).unwrap() {
         let page = page.to_str().unwrap();
-        let text = written_text(page);
+        let text = visible_text(&read(page));
         let found: Vec<_> = history.find_iter(&text).map(|found| found.as_str()).collect();
         if PAGES_WITH_HISTORY.contains(&page) {
             assert!(!found.is_empty(), "the pattern finds nothing even in {page}");

@@ -15,14 +15,15 @@ use raftlog_history::subjects::fuzzing::subject_file_seed;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
-use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_time::UnixMicros;
 
-use super::{encode_replicate_request, encoded, member, node_hello, start, submit, wal_batch};
+use super::{
+    capped_follower, encode_replicate_request, encoded, feed, member, node_hello, start, submit, wal_batch,
+};
 use crate::archive::CLUSTER;
 use crate::{FuzzInputChunk, input, node, replicator};
 
@@ -111,10 +112,9 @@ fn operations() -> Vec<LogOperation> {
 fn node_appending() -> Vec<u8> {
     use node::kind;
     let position = v1::ReplicateLogResponse {
-        message: Some(v1::replicate_log_response::Message::Position(v1::Position {
-            feature_level_max: 3,
-            ..Default::default()
-        })),
+        message: Some(v1::replicate_log_response::Message::Position(
+            v1::Position::default(),
+        )),
     };
     let append = |subject: &str, sequence, key: &str| {
         let operation = v1::NewOperation {
@@ -174,7 +174,7 @@ fn node_submissions() -> Vec<u8> {
         packed_entries: node::packed(&entries[..2]),
         ..Default::default()
     };
-    let mut data = vec![2];
+    let mut data = capped_follower();
     data.extend(input(&[
         FuzzInputChunk::new(kind::APPEND_ENTRIES, request.encode_to_vec()),
         FuzzInputChunk::new(kind::NEXT_ENTRY | 0x80, encoded(&entries[2])),
@@ -187,11 +187,6 @@ fn node_submissions() -> Vec<u8> {
 
 fn replicator_submissions() -> Vec<u8> {
     use replicator::kind;
-    let feed = encode_replicate_request(Message::Feed(v1::Feed {
-        operations: operations().into_iter().map(Into::into).collect(),
-        commit_index: 3,
-        traces: Vec::new(),
-    }));
     let mut follows = Vec::new();
     let operation = operations().swap_remove(2);
     operation.attributes.expect("it has some").encode(&mut follows);
@@ -199,7 +194,7 @@ fn replicator_submissions() -> Vec<u8> {
     input(&[
         FuzzInputChunk::new(kind::OPENED, node_hello()),
         FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        FuzzInputChunk::new(kind::REQUEST, feed),
+        feed(&log().0, 1, 3),
         FuzzInputChunk::new(kind::NEXT_WITH_ATTRIBUTES, follows),
         FuzzInputChunk::new(kind::WAKE, ""),
         FuzzInputChunk::new(
@@ -217,13 +212,6 @@ fn replicator_submissions() -> Vec<u8> {
 fn replicator_packed() -> Vec<u8> {
     use replicator::kind;
     let entries = log().0;
-    let feed = |entries: &[LogEntry], first, commit| {
-        let feed = ToReplicator::Feed {
-            operations: PackedOperations::new(entries.iter(), OperationIndex(first)),
-            commit: OperationIndex(commit),
-        };
-        FuzzInputChunk::new(kind::REQUEST, feed.encode().encode_to_vec())
-    };
     input(&[
         FuzzInputChunk::new(kind::OPENED, node_hello()),
         FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
@@ -286,6 +274,8 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
 #[cfg(test)]
 mod tests {
     use raftlog_history::subjects::fuzzing::subject_file;
+
+    use raftlog_raft::ids::OperationIndex;
 
     use super::*;
 

@@ -16,6 +16,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
+use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
@@ -237,12 +238,28 @@ fn encode_replicate_request(message: v1::replicate_log_request::Message) -> Vec<
     v1::ReplicateLogRequest { message }.encode_to_vec()
 }
 
+/// The start of an input for a follower whose replicator has a cap. Without one, it would copy the history before it installs a snapshot.
+fn capped_follower() -> Vec<u8> {
+    let position = v1::ReplicateLogResponse {
+        message: Some(v1::replicate_log_response::Message::Position(v1::Position {
+            cap: Some(v1::RetentionCap::default()),
+            ..Default::default()
+        })),
+    };
+    let mut data = vec![2];
+    data.extend(input(&[
+        FuzzInputChunk::new(node::kind::REPLICATOR_STREAM, ""),
+        FuzzInputChunk::new(node::kind::REPLICATOR, position.encode_to_vec()),
+        FuzzInputChunk::new(node::kind::REPLICATOR_STREAM, "closed"),
+    ]));
+    data
+}
+
 fn node_hello() -> Vec<u8> {
     encode_replicate_request(Message::Hello(v1::NodeHello {
         cluster_id: 9,
         member_id: 101,
         node: 1,
-        protocol_version: 1,
         log_start: None,
         parent: Some(v1::Parent {
             cluster_id: 8,
@@ -259,16 +276,26 @@ fn start(action: v1::start::Action, commit_index: u64) -> Vec<u8> {
         commit_index,
         attributes_from: 0,
         snapshot_follows: false,
+        new_member_after: 0,
     }))
+}
+
+/// A request with the operations of these entries, from the index `first` on.
+fn feed(entries: &[LogEntry], first: u64, commit: u64) -> FuzzInputChunk {
+    let feed = ToReplicator::Feed {
+        operations: PackedOperations::new(entries.iter(), OperationIndex(first)),
+        commit: OperationIndex(commit),
+    };
+    FuzzInputChunk::new(replicator::kind::REQUEST, feed.encode().encode_to_vec())
 }
 
 fn replicator_seed() -> Vec<u8> {
     use replicator::kind;
-    let feed = encode_replicate_request(Message::Feed(v1::Feed {
-        operations: vec![first_operation().into()],
-        commit_index: 1,
-        traces: Vec::new(),
-    }));
+    let operation = raftlog_application::entry::PlainOperation {
+        data: first_operation().data,
+        session: None,
+    };
+    let entry = ReplicatedState::default().next_entry(LogIndex(1), Term(1), Payload::Operation(operation));
     let read_index = encode_replicate_request(Message::ReadIndex(v1::ReadIndexAnswer {
         id: 5,
         index: 2,
@@ -277,7 +304,7 @@ fn replicator_seed() -> Vec<u8> {
     input(&[
         FuzzInputChunk::new(kind::OPENED, node_hello()),
         FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        FuzzInputChunk::new(kind::REQUEST, feed),
+        feed(&[entry], 1, 1),
         FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-2"),
         FuzzInputChunk::new(kind::READ_INDEX, ""),
         FuzzInputChunk::new(kind::REQUEST, read_index),
@@ -834,7 +861,7 @@ fn node_installing() -> Vec<u8> {
         })),
         ..Default::default()
     };
-    let mut data = vec![2];
+    let mut data = capped_follower();
     data.extend(input(&[
         entry(1),
         entry(2),

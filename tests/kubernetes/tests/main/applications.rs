@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use kubernetes_tests::command::try_run;
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec};
 use kubernetes_tests::receiver::HttpDeliveryReceiverPod;
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
@@ -19,7 +19,7 @@ pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &
     let receiver = HttpDeliveryReceiverPod::rejecting(&installed, python, "bad");
     let secret = "--from-literal=secret=whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     installed.kubectl(&["create", "secret", "generic", "webhook", secret]);
-    let mut spec = small_spec(3);
+    let mut spec = open_spec(3);
     spec["httpApi"] = json!({"hosts": ["events.example.org"], "corsOrigins": ["https://shop.example.org"]});
     let http = json!({
         "url": HttpDeliveryReceiverPod::url(), "parallel": 4, "signingSecretName": "webhook",

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::requirements::ImagesUnderTest;
+use kubernetes_tests::requirements::{ImagesUnderTest, LATEST_LEVEL};
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 use test_support::requirements;
@@ -109,7 +109,7 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &ImagesUnd
     assert_eq!(copy.text("/status/clusterId").unwrap(), id);
     until_verified(&copy);
     assert_eq!(copy.until("HistoryIncomplete", false).reason, "Complete");
-    copy.until_status("featureLevel", 6);
+    copy.until_status("featureLevel", LATEST_LEVEL);
     let history = eventually("the restored operations", || {
         copy.raftctl(1, &["watch", "--from", "1"])
     });
@@ -176,7 +176,8 @@ fn a_secret_is_erased(old: &RaftClusterHandle<'_>, archive: &Value, bucket: &Pat
     eventually("the consumer to continue", || {
         let text = new.raftctl(2, &["--output=json", "consumer", "show", "reader"])?;
         let consumer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-        (consumer["pending"] == 9).then_some(()).ok_or(text)
+        // It skips the two tombstones.
+        (consumer["pending"] == 7).then_some(()).ok_or(text)
     });
     until_archived(&new, 9);
     new.until_event("SnapshotArchived", "after operation");
@@ -247,13 +248,12 @@ pub(crate) fn run_on_volume(cluster: &RaftClusterHandle<'_>, node: u32, image: &
     output
 }
 
-/// A spec for a namespace with a quota of limits. The cluster keeps all operations.
+/// A spec for a namespace with a quota of limits.
 fn spec_with_limits() -> Value {
     let mut spec = small_spec(REPLICAS);
     let resources =
         json!({"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"cpu": "1", "memory": "512Mi"}});
     spec["resources"] = json!({"node": resources, "replicator": resources});
-    spec["replicator"] = json!({"retention": {"all": true}});
     spec
 }
 

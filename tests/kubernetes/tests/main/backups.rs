@@ -1,7 +1,7 @@
 //! Backup and restore by the commands in docs/operating/backup.md.
 
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::terminal::{DocsCommandRunner, blocks, inject_sidecars};
 use kubernetes_tests::toolbox::ToolboxPod;
@@ -15,7 +15,7 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
     // It has a shell, like the public image in the manifest.
     let shell = requirements::image("ledger", images.ledger.as_deref());
     let installed = OperatorInstallation::new("backup", images);
-    let mut spec = small_spec(REPLICAS);
+    let mut spec = open_spec(REPLICAS);
     spec["replicator"] = json!({"executor": {"stateMachine": {"image": key_value}}});
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);

@@ -1,4 +1,4 @@
-//! An event store whose replicators have the only copy of the history, which fits its volumes only because it is compressed.
+//! A cluster whose replicators have the only copy of the history, which fits its volumes only because it is compressed.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use kubernetes_tests::command::try_run_with;
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::requirements::{self, ImagesUnderTest, LATEST_LEVEL};
 use kubernetes_tests::terminal::DocsCommandRunner;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ pub(crate) fn a_history_larger_than_its_volumes_survives_replacements_recoveries
     let installed = OperatorInstallation::new("chunks", images);
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec());
     cluster.until_ready(REPLICAS);
-    cluster.until_status("featureLevel", 6);
+    cluster.until_status("featureLevel", LATEST_LEVEL);
     let mut history = AcknowledgedHistory::fill(&cluster);
     for node in 1..=REPLICAS {
         let moved = "ls /data/node/history-start /data/node/log-start /data/replicator/chunk-*";
@@ -66,7 +66,6 @@ fn spec() -> Value {
     let mut spec = small_spec(REPLICAS);
     spec["storage"]["size"] = json!(format!("{}Mi", VOLUME_BYTES >> 20));
     spec["raft"]["snapshot"] = json!({});
-    spec["replicator"] = json!({"retention": {"all": true}, "executor": {"none": {}}});
     spec
 }
 

@@ -23,8 +23,6 @@ use test_support::variables;
 use crate::archives;
 use crate::plugin::KubectlPluginShell;
 
-/// Its chart has neither the CRD of RaftConsumers nor RBAC permissions for them.
-const WITHOUT_CONSUMERS: &str = "5ddadeb2";
 /// More than the ten whose failure means that an endpoint is down.
 const CUSTOMERS: usize = 12;
 const REJECTED: &str = "orders/0";
@@ -39,13 +37,12 @@ const PULL: &str = "import http.client, ssl, sys; token, ca, host, path = sys.ar
     connection = http.client.HTTPSConnection(host, context=ssl.create_default_context(cadata=ca)); \
     connection.request('POST', path, headers={'Authorization': 'Bearer ' + token}); print(connection.getresponse().status)";
 
-/// An event store that admits only service accounts: that of the toolbox, and those of these teams.
+/// A cluster that admits only service accounts: that of the toolbox, and those of these teams.
 fn store(installed: &OperatorInstallation, replicas: u32, teams: &[&TenantTestNamespace]) -> Value {
     let writer =
         json!({"who": {"serviceAccount": format!("{}/default", installed.namespace())}, "may": ["submit"]});
     let rules: Vec<Value> = teams.iter().map(|team| team.rule()).chain([writer]).collect();
     let mut spec = small_spec(replicas);
-    spec["replicator"] = json!({"executor": {"none": {}}, "retention": {"all": true}});
     spec["tls"] = json!({"clients": "Require"});
     spec["access"] = json!({"rules": rules});
     spec
@@ -70,12 +67,9 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
     team::require_library();
     let machines = KubeNodeFaultInjector::from_env();
 
-    // The chart of the previous release with this operator serves clusters.
-    let installed = OperatorInstallation::of_commit("teams", images, WITHOUT_CONSUMERS, &[]);
+    let installed = OperatorInstallation::exclusive("teams", images);
     let teams @ [billing, shipping] = &['b', 's'].map(|letter| TenantTestNamespace::new(&installed, letter));
-    let mut spec = store(&installed, 3, &[]);
-    spec["replicator"] = json!({"retention": {"all": true}});
-    let cluster = RaftClusterHandle::create(&installed, "events", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "events", &store(&installed, 3, &[]));
     cluster.until_ready(3);
     let members = cluster.pod_uids();
     watch(&installed, &[billing, shipping]);
@@ -514,6 +508,17 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     for part in ["note: kept", "os: linux", "key: workers", "name: RUST_LOG"] {
         assert!(labelled.contains(part), "{part}: {labelled}");
     }
+    // The checks after the pause find the values of the spec again.
+    team.raftctl(&[
+        "consumer",
+        "add",
+        &team.consumer(),
+        "--max-rate=0/s",
+        "--max-leases=0",
+    ])
+    .unwrap();
+    expect("Degraded", false, "SettingsRestored", "max_rate");
+    team.until_event("SettingsRestored");
     team.raftctl(&["consumer", "pause", &team.consumer()]).unwrap();
     expect("Degraded", false, "Paused", "consumer resume");
     assert_eq!(team.object().unwrap()["status"]["paused"], true);

@@ -147,12 +147,12 @@ pub(crate) fn a_restore_drill_leaves_the_original_alone_and_gets_a_new_id(images
 }
 
 /// The PVCs have no annotations. One copy has the images and the status of the original. The other has only its volume, under another name.
-pub(crate) fn copies_of_the_fourth_release_are_stopped(images: &ImagesUnderTest) {
+pub(crate) fn copies_without_annotations_are_stopped(images: &ImagesUnderTest) {
     let shell = requirements::image("ledger", images.ledger.as_deref());
-    let fourth = requirements::release("fourth", images.fourth.as_ref());
+    let previous = requirements::previous_release(images);
     let production = OperatorInstallation::new("old-original", images);
     let mut spec = small_spec(1);
-    spec["image"] = json!({"node": fourth.node, "replicator": fourth.replicator});
+    spec["image"] = json!({"node": previous.node, "replicator": previous.replicator});
     let original = RaftClusterHandle::create(&production, "demo", &spec);
     original.until_ready(1);
     submit(&original, "saved");

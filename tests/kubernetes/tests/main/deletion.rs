@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kubernetes_tests::cordon::CordonGuard;
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec, small_spec};
 use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
@@ -171,7 +171,7 @@ fn objects_of(installed: &OperatorInstallation, cluster: &str) -> Result<Vec<Str
 }
 
 fn spec(replicas: u32, when_deleted: &str, when_scaled: &str) -> Value {
-    let mut spec = small_spec(replicas);
+    let mut spec = open_spec(replicas);
     spec["storage"]["retention"] = json!({"whenDeleted": when_deleted, "whenScaled": when_scaled});
     spec
 }

@@ -7,7 +7,7 @@ use kubernetes_tests::command::{root, run, try_run_with};
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::requirements::{self, ImagesUnderTest, LATEST_LEVEL};
 use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::ToolboxWriteLoad;
@@ -34,10 +34,10 @@ pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Im
     let installed = OperatorInstallation::new("erasure", images);
     let shell = KubectlPluginShell::new(&installed);
     let store = tempfile::tempdir().unwrap();
-    let (_server, endpoint) = start_store(&installed, store.path());
+    let (_server, endpoint) = start_store(&installed, store.path(), PORT);
     let cluster = RaftClusterHandle::create(&installed, "events", &spec(&installed, &endpoint));
     cluster.until_ready(REPLICAS);
-    cluster.until_status("featureLevel", 6);
+    cluster.until_status("featureLevel", LATEST_LEVEL);
     let before = PreErasureState::fill(&cluster);
     until_archived(&cluster, before.last_index);
     assert!(!search(store.path()).is_empty(), "the archive lacks the secret");
@@ -65,7 +65,7 @@ pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Im
     shell.expect("erase events status", 1, "");
     writer.wait_for_progress();
     start_last_member(&cluster);
-    shell.expect("erase events status --wait", 0, "");
+    shell.expect("erase events status --wait --gone archive", 0, "");
     writer.wait_for_progress();
     writer.check(&[], REPLICAS);
 
@@ -87,7 +87,6 @@ fn spec(installed: &OperatorInstallation, endpoint: &str) -> Value {
     let mut spec = small_spec(REPLICAS);
     spec["storage"]["size"] = json!("64Mi");
     spec["raft"]["snapshot"] = json!({});
-    spec["replicator"] = json!({"retention": {"all": true}, "executor": {"none": {}}});
     spec["allowErasure"] = json!(true);
     spec["tls"] = json!({"clients": "Require"});
     spec["access"] = json!({"rules": [
@@ -101,16 +100,20 @@ fn spec(installed: &OperatorInstallation, endpoint: &str) -> Value {
 }
 
 /// Starts an S3 server that keeps its objects in `directory`. Returns it with its URL.
-fn start_store(installed: &OperatorInstallation, directory: &Path) -> (S3ServerProcess, String) {
+pub(crate) fn start_store(
+    installed: &OperatorInstallation,
+    directory: &Path,
+    port: u16,
+) -> (S3ServerProcess, String) {
     fs::create_dir(directory.join("backups")).unwrap();
     let machine = &installed.objects("nodes", "").unwrap()[0];
     let name = machine["metadata"]["name"].as_str().unwrap();
     let mut addresses = machine["status"]["addresses"].as_array().unwrap().iter();
     let internal = addresses.find(|address| address["type"] == "InternalIP").unwrap();
-    let endpoint = format!("http://{}:{PORT}", internal["address"].as_str().unwrap());
+    let endpoint = format!("http://{}:{port}", internal["address"].as_str().unwrap());
     let binary = requirements::go_binary(BINARY);
     let server =
-        S3ServerProcess::start_on_port(&KubeNodeFaultInjector::from_env(), name, &binary, directory, PORT);
+        S3ServerProcess::start_on_port(&KubeNodeFaultInjector::from_env(), name, &binary, directory, port);
     create_secret(installed, "s3", archives::SECRET);
     (server, endpoint)
 }

@@ -3,7 +3,7 @@
 
 use kubernetes_tests::containers;
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, open_spec};
 use kubernetes_tests::receiver::HttpDeliveryReceiverPod;
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::toolbox::ToolboxPod;
@@ -297,7 +297,7 @@ impl<'a> StateMachineClusterFixture<'a> {
 }
 
 fn spec(executor: &Value) -> Value {
-    let mut spec = small_spec(REPLICAS);
+    let mut spec = open_spec(REPLICAS);
     spec["replicator"] = json!({ "executor": executor });
     spec
 }

@@ -1,12 +1,13 @@
-//! Jobs expire while orders stay, in volumes that hold a fifth of the jobs.
+//! Jobs expire while orders stay, in volumes that hold a fifth of the jobs. Rules end without a rollout.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest, LATEST_LEVEL};
 use kubernetes_tests::toolbox;
 use kubernetes_tests::wait::eventually;
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose, VALIDITY};
 use serde_json::{Value, json};
 use test_support::wait::poll;
 
@@ -26,7 +27,7 @@ pub(crate) fn five_volumes_of_jobs_pass_beside_orders_while_a_member_is_replaced
     let installed = OperatorInstallation::new("expiry", images);
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec());
     cluster.until_ready(REPLICAS);
-    cluster.until_status("featureLevel", 6);
+    cluster.until_status("featureLevel", LATEST_LEVEL);
     for command in [
         "consumer add jobs --prefix=jobs/ --start=first --lease-timeout=10s",
         "submit --subject=jobs/first --idempotency-key=job due",
@@ -78,11 +79,77 @@ pub(crate) fn five_volumes_of_jobs_pass_beside_orders_while_a_member_is_replaced
     cluster.until_reason("ExpiryHeldBack", false, "NotHeldBack");
 }
 
+/// The cluster hibernates with an expired certificate, and wakes into a rollout that cannot end.
+pub(crate) fn withdrawn_rules_end_after_a_hibernation_and_beside_a_pending_pod(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("withdrawn", images);
+    create_expired_certificate(&installed, "mine");
+    let rule = |prefix: &str, after: &str| json!({"prefix": prefix, "after": after});
+    let mut spec = open_spec(REPLICAS);
+    spec["tls"] = json!({"secretName": "mine"});
+    spec["expire"] = json!(["asleep/", "pending/", "longer/", "jobs/"].map(|prefix| rule(prefix, "1s")));
+    spec["env"] = json!([{"name": "RAFT_EXPIRE_GRACE", "value": "0s"}]);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
+    cluster.until_ready(REPLICAS);
+    cluster.until_reason("CertificateExpiring", true, "ExpiresSoon");
+
+    cluster.patch(&json!({"hibernate": true}));
+    cluster.until("Hibernated", true);
+    let rules = ["pending/", "longer/", "jobs/"].map(|prefix| rule(prefix, "1s"));
+    cluster.patch(&json!({"expire": rules, "nodeSelector": {"pool": "none"}}));
+    let expiring = cluster.until_reason("CertificateExpiring", true, "ExpiresSoon");
+    assert!(expiring.message.contains("Secret mine"), "{expiring:?}");
+
+    cluster.patch(&json!({"hibernate": false}));
+    eventually("a pod that cannot be scheduled", || {
+        let pods = json!(cluster.pods()?).to_string();
+        pods.contains("Unschedulable").then_some(()).ok_or(pods)
+    });
+    let pods = cluster.pod_uids();
+    only_jobs_expire(&cluster, &["asleep/"]);
+
+    cluster.patch(&json!({"expire": [rule("longer/", "1d"), rule("jobs/", "1s")]}));
+    only_jobs_expire(&cluster, &["pending/", "longer/"]);
+    assert_eq!(cluster.pod_uids(), pods);
+}
+
+fn create_expired_certificate(installed: &OperatorInstallation, secret: &str) {
+    let then = SystemTime::now() - VALIDITY - Duration::from_hours(48);
+    let ca = CertificateAuthority::create("years ago", then).unwrap();
+    let own = ca.issue("demo", &["demo.example".into()], CertificatePurpose::Server, then);
+    let own = own.unwrap();
+    let data = json!({"tls.crt": own.certificate, "tls.key": own.key});
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret}, "stringData": data});
+    installed.apply(&secret).unwrap();
+}
+
+/// Events of these prefixes outlive two jobs that are appended one after the other.
+fn only_jobs_expire(cluster: &RaftClusterHandle<'_>, kept: &[&str]) {
+    cluster.until_reason("ExpiryPending", false, "Active");
+    let leader = eventually("a leader", || cluster.text("/status/leader"));
+    let node = (1..=REPLICAS).find(|node| cluster.pod(*node) == leader).unwrap();
+    let submit = |prefix: &str| raftctl(cluster, node, &format!("submit --subject={prefix}1 data"));
+    let has_any = |prefix: &str| !read(cluster, node, &format!("--subject={prefix}1")).is_empty();
+    for prefix in kept {
+        submit(prefix);
+    }
+    for _ in 0..2 {
+        submit("jobs/");
+        eventually("the expiry of a job", || {
+            (!has_any("jobs/"))
+                .then_some(())
+                .ok_or_else(|| "it is kept".to_owned())
+        });
+    }
+    for prefix in kept {
+        assert!(has_any(prefix), "{prefix}");
+    }
+}
+
 fn spec() -> Value {
-    let mut spec = small_spec(REPLICAS);
+    let mut spec = open_spec(REPLICAS);
     spec["storage"]["size"] = json!(format!("{VOLUME_MIB}Mi"));
     spec["raft"]["snapshot"] = json!({});
-    spec["replicator"] = json!({"retention": {"all": true}, "executor": {"none": {}}});
     spec["expire"] =
         json!([{"prefix": "jobs/", "after": "1s"}, {"prefix": "metrics/", "after": "1d", "atLatest": "48h"}]);
     // The operator looks at a settled cluster every ten seconds, and has to see the grace period.

@@ -4,7 +4,7 @@ use kubernetes_tests::cordon::CordonGuard;
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
 use kubernetes_tests::observer::NodeStatusRecorder;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec, small_spec};
 use kubernetes_tests::report::{distribution, now_ms};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::toolbox::ToolboxPod;
@@ -24,7 +24,7 @@ const POLL_NODES: &str = env!("CARGO_BIN_EXE_poll-nodes");
 
 pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::exclusive("handover", images);
-    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &open_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
     let toolbox = ToolboxPod::new(&installed, None);
     let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
@@ -77,7 +77,7 @@ pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: 
 pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &ImagesUnderTest) {
     let machines = KubeNodeFaultInjector::from_env();
     let installed = OperatorInstallation::exclusive("machines", images);
-    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &open_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
     // The Kubernetes node of the clients is not broken. The scheduler may give one a majority of the pods, so it has to be that one.
     let spared = fullest_kube_node(&cluster);

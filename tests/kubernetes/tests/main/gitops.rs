@@ -75,7 +75,7 @@ pub(crate) fn kstatus_and_argo_cd_see_progress_and_failure(images: &ImagesUnderT
     cluster.patch(&json!({"image": {"node": null}}));
     outcome(SUCCESS);
     cluster.patch(&json!({"paused": true}));
-    outcome("Current Suspended");
+    outcome(SUCCESS);
 }
 
 /// Flux would otherwise report the correction as failed, with the error of the earlier spec.

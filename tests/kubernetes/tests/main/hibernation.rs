@@ -1,4 +1,4 @@
-//! A cluster with an archiver, a RaftConsumer and an executor hibernates. Its spec wakes it, and later a rollback of the operator.
+//! A cluster with an archiver, a RaftConsumer and an executor hibernates. Its spec wakes it, twice.
 
 use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
@@ -11,23 +11,19 @@ use serde_json::{Value, json};
 use crate::archives::until_archived;
 use crate::plugin::KubectlPluginShell;
 use crate::rewinds::DeletedClusterArchiveFixture;
-use crate::rollbacks::{PREVIOUS, append_once, rollback, skip_without_crd, until_operator};
+use crate::rollbacks::append_once;
 
-pub(crate) fn a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback(images: &ImagesUnderTest) {
-    let previous = requirements::release("previous", images.previous.as_ref());
+pub(crate) fn a_cluster_wakes_without_a_repeated_delivery(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
-    let installed = OperatorInstallation::of_commit("hibernate", images, PREVIOUS, &[&previous.values()]);
-    skip_without_crd(&installed);
+    let installed = OperatorInstallation::exclusive("hibernate", images);
     let team = TenantTestNamespace::new(&installed, 'b');
     let watched = format!(
         "watchNamespaces={{{},{}}}",
         installed.namespace(),
         team.namespace()
     );
-    installed.set_commit(PREVIOUS, &[&watched, &previous.values()]);
     installed.set(&[&watched]);
-    until_operator(&installed, &images.operator);
 
     let store = DeletedClusterArchiveFixture::create(&installed);
     let receiver = HttpDeliveryReceiverPod::rejecting(&installed, python, "nothing");
@@ -71,11 +67,8 @@ pub(crate) fn a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback(ima
 
     cluster.patch(&json!({"hibernate": true, "archive": {"flushInterval": "1s"}}));
     until_hibernated(&cluster, &team, 3);
-    rollback(&installed, "2").unwrap();
-    until_operator(&installed, &previous.operator);
+    cluster.patch(&json!({"hibernate": false}));
     cluster.until_ready(3);
-    let conditions = cluster.object().unwrap()["status"]["conditions"].to_string();
-    assert!(!conditions.contains("Hibernated"), "{conditions}");
     append_once(&cluster, "orders/1", "d");
     expect_deliveries(&team, &receiver, &["a", "b", "c", "d"]);
     until_archived(&cluster, 4);

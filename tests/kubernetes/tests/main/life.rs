@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use kubernetes_tests::cordon::CordonGuard;
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec};
 use kubernetes_tests::report::{now_ms, report};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::toolbox::ToolboxPod;
@@ -52,7 +52,7 @@ fn under_load(
     change: impl FnOnce(&ClusterLifecycleFixture),
 ) {
     let installed = OperatorInstallation::exclusive(test, images);
-    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(replicas));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &open_spec(replicas));
     cluster.until_ready(replicas);
     let toolbox = ToolboxPod::new(&installed, None);
     let writer = ToolboxWriteLoad::start(&toolbox, &cluster);

@@ -19,6 +19,7 @@ mod backups;
 mod chunks;
 mod consumers;
 mod copies;
+mod defaults;
 mod deletion;
 mod erasure;
 mod executors;
@@ -39,9 +40,12 @@ mod printed;
 mod rewinds;
 mod rollbacks;
 mod rotation;
+mod sdks;
 mod security;
 mod state_machines;
 mod storage;
+mod strangers;
+mod tokens;
 mod trouble;
 mod upgrades;
 
@@ -62,14 +66,18 @@ macro_rules! test {
 }
 
 const TESTS: &[KubernetesTestCase] = &[
+    test!(tokens::clients_outlive_their_first_token),
     test!(first_steps::the_sample_cluster_prints_the_documented_log_lines),
+    test!(defaults::a_cluster_with_only_a_name_keeps_schedules_and_expires_events),
+    test!(defaults::an_executor_ends_only_when_another_is_named),
     test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
     test!(state_machines::a_rollout_that_drops_stored_values_waits_for_the_annotation),
     test!(chunks::a_history_larger_than_its_volumes_survives_replacements_recoveries_and_a_restore),
     test!(erasure::a_secret_leaves_all_volumes_and_the_archive_under_load),
     test!(expiry::five_volumes_of_jobs_pass_beside_orders_while_a_member_is_replaced),
+    test!(expiry::withdrawn_rules_end_after_a_hibernation_and_beside_a_pending_pod),
     test!(copies::a_restore_drill_leaves_the_original_alone_and_gets_a_new_id),
-    test!(copies::copies_of_the_fourth_release_are_stopped),
+    test!(copies::copies_without_annotations_are_stopped),
     test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),
     test!(majority::a_pvc_that_cannot_be_read_is_given_up_only_with_discard),
     test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
@@ -85,7 +93,8 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(manifests::pods_follow_the_spec_and_other_objects_the_labels),
     test!(security::tokens_grant_permissions_and_certificates_are_replaced_under_load),
     test!(security::removed_rules_and_leaked_keys_stop_working),
-    test!(upgrades::the_first_release_gets_tls_under_load_and_can_return_before),
+    test!(rollbacks::a_lost_field_stalls_its_cluster_until_the_loss_is_confirmed),
+    test!(upgrades::images_of_different_versions_are_reported_and_taken_back),
     test!(rotation::a_cluster_serves_with_certificates_near_expiry_and_without_an_operator),
     test!(security::a_wrong_certificate_of_the_user_is_reported_and_replaced),
     test!(trouble::invalid_specs_are_rejected_with_the_required_change),
@@ -110,7 +119,11 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(storage::a_retained_history_survives_the_replacement_of_every_member),
     test!(consumers::conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore),
     test!(network_policies::policies_admit_the_cluster_and_its_clients_and_no_other_pod),
+    test!(sdks::a_cluster_with_only_a_name_admits_only_the_pods_of_its_namespace),
+    test!(strangers::a_foreign_pod_finds_every_door_closed),
+    test!(strangers::a_cluster_without_tls_for_clients_stalls_until_it_names_anonymous),
     // These run alone.
+    test!(strangers::a_cluster_of_the_previous_release_stays_open_until_its_advice_is_followed),
     test!(advice::a_drain_is_told_from_a_loss),
     test!(consumers::two_teams_get_everything_through_an_outage_and_a_crash),
     test!(consumers::a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing),
@@ -126,15 +139,10 @@ const TESTS: &[KubernetesTestCase] = &[
     test!(storage::a_member_on_a_lost_machine_is_reported_and_replaced),
     test!(failover::a_change_of_leader_causes_no_warning),
     test!(operators::a_single_operator_leaves_a_crashed_machine),
-    test!(rollbacks::fields_that_helm_rollback_prunes_stall_their_cluster),
-    test!(rollbacks::the_chart_goes_back_to_two_earlier_releases_and_returns),
-    test!(hibernation::a_cluster_wakes_without_a_repeated_delivery_also_by_a_rollback),
-    test!(rollbacks::a_rollback_only_stops_expiry),
-    test!(rollbacks::an_older_crd_opens_no_cluster_of_a_running_operator),
-    test!(upgrades::the_second_release_is_upgraded_under_load_operator_first),
-    test!(upgrades::the_third_release_is_upgraded_under_load_operator_first),
-    test!(upgrades::the_fourth_release_is_upgraded_under_load_operator_first),
-    test!(upgrades::the_previous_release_is_upgraded_under_load_operator_first),
+    test!(rollbacks::the_chart_goes_back_to_the_previous_release_and_returns),
+    test!(hibernation::a_cluster_wakes_without_a_repeated_delivery),
+    test!(upgrades::the_previous_release_goes_up_back_and_up_again_under_load),
+    test!(upgrades::a_rollout_below_level_six_waits_for_the_raise),
     test!(trouble::an_invalid_object_from_an_older_schema_is_degraded),
 ];
 

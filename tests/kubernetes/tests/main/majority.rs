@@ -2,7 +2,7 @@
 
 use kubernetes_tests::history::{WriterAck, violations};
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec};
 use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::terminal::{DocsCommandRunner, blocks};
 use kubernetes_tests::toolbox::ToolboxPod;
@@ -49,7 +49,7 @@ fn assert_holds(told: &[WriterAck], held: &[(u64, String)]) {
 /// The first three pods lose their volumes. Of the others, the last has missed an operation.
 pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::new("majority", images);
-    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &open_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
     let toolbox = ToolboxPod::new(&installed, None);
     let told = ToolboxWriteLoad::start(&toolbox, &cluster).check(&[], REPLICAS);
@@ -95,14 +95,17 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
             .map_or(Ok(()), |leader| Err(format!("{leader} leads")))
     });
     cluster.patch(&json!({"paused": false}));
-    let degraded = cluster.until_degraded("QuorumLost");
-    for part in [
-        "node 1 has lost its data",
-        "node 3 has lost its data",
-        "Lost majority",
-    ] {
-        assert!(degraded.message.contains(part), "{degraded:?}");
-    }
+    // A loss is known only once the new pod responds.
+    eventually("the losses in the condition", || {
+        let message = cluster.until_degraded("QuorumLost").message;
+        let parts = [
+            "node 1 has lost its data",
+            "node 3 has lost its data",
+            "Lost majority",
+        ];
+        let has_all = parts.iter().all(|part| message.contains(part));
+        has_all.then_some(()).ok_or(message)
+    });
     cluster.until_event("Degraded", "no leader without a majority");
 
     let said = terminal.run(inspect).unwrap();
@@ -130,7 +133,7 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
 
 pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::new("discard", images);
-    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &open_spec(3));
     cluster.until_ready(3);
     let toolbox = ToolboxPod::new(&installed, None);
     let told = ToolboxWriteLoad::start(&toolbox, &cluster).check(&[], 3);

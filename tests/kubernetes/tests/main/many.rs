@@ -82,6 +82,8 @@ pub(crate) fn two_hundred_clusters_need_few_resources(images: &ImagesUnderTest) 
 /// Starts a node that leads its own cluster, and returns its address.
 fn stub(installed: &OperatorInstallation) -> String {
     let arguments = [
+        "--insecure",
+        "--throwaway-cluster=true",
         "--id",
         "1",
         "--peer",

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kubernetes_tests::command::try_run_with;
 use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
 use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, open_spec, small_spec};
 use kubernetes_tests::report::{now_ms, report};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::toolbox::ToolboxPod;
@@ -30,7 +30,7 @@ const OLDER: &str = "older";
 pub(crate) fn a_killed_operator_continues_at_any_step(images: &ImagesUnderTest) {
     let test = "a_killed_operator_continues_at_any_step";
     let installed = OperatorInstallation::new("killed", images);
-    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &open_spec(3));
     let done = AtomicBool::new(false);
     let mut moments = RandomKillDelays::new(test);
     thread::scope(|scope| {

@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::process::{Child, Command, Stdio};
 
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec, small_spec};
 use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::terminal;
 use kubernetes_tests::wait::{WAIT_TIMEOUT, eventually};
@@ -124,7 +124,7 @@ pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &ImagesUnder
     spec["tls"] = json!({"clients": "Require"});
     spec["console"] = json!({"enabled": true});
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
-    let open = RaftClusterHandle::create(&installed, "open", &small_spec(1));
+    let open = RaftClusterHandle::create(&installed, "open", &open_spec(1));
     open.until_ready(1);
     shell.expect("submit open plain", 0, "plain");
     shell.expect("watch open", 0, "plain");
@@ -147,10 +147,11 @@ pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &ImagesUnder
         ("consumer demo delete mailer", 0, "was deleted"),
         ("logs demo", 0, "Node 3 executes op=hello"),
         (
-            "snapshot demo save - > saved && raftctl snapshot inspect saved",
+            "snapshot demo save - --state-only > saved && raftctl snapshot inspect saved",
             0,
             "valid",
         ),
+        ("snapshot demo save - > refused", 1, "--state-only"),
         ("snapshot demo save file", 2, "save - > FILE"),
         ("logs other", 1, "not found"),
         ("status", 2, "name of a RaftCluster"),

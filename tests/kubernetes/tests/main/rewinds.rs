@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use kubernetes_tests::command::run;
 use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
 use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
@@ -18,7 +19,7 @@ use crate::archives::{BINARY, KEY, PORT, S3ServerProcess, SECRET, until_archived
 pub(crate) struct DeletedClusterArchiveFixture {
     endpoint: String,
     _server: S3ServerProcess,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl DeletedClusterArchiveFixture {
@@ -38,7 +39,7 @@ impl DeletedClusterArchiveFixture {
                 &requirements::go_binary(BINARY),
                 directory.path(),
             ),
-            _directory: directory,
+            directory,
         };
         create_secret(installed, "s3", SECRET);
         let mut spec = small_spec(1);
@@ -52,6 +53,17 @@ impl DeletedClusterArchiveFixture {
 
     pub(crate) fn at(&self, prefix: &str) -> Value {
         json!({"url": format!("s3://backups/{prefix}"), "endpoint": self.endpoint, "secretName": "s3"})
+    }
+
+    /// Adds the archive of the event store of a release, and returns its place.
+    pub(crate) fn add_released(&self, commit: &str) -> Value {
+        let data = format!("tests/released/{commit}/events.tar.xz");
+        let bucket = self.directory.path().join("backups").display().to_string();
+        run(
+            "tar",
+            &["--extract", "--file", &data, "--directory", &bucket, "./archive"],
+        );
+        self.at("archive")
     }
 
     fn written_at(&self, prefix: &str) -> Value {

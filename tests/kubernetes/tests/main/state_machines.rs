@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kubernetes_tests::installation::OperatorInstallation;
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec, small_spec};
 use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
@@ -16,10 +16,10 @@ const SEATS: &str = include_str!("../../../../sdk/examples/seats/python/seats.py
 /// The operator took a container for working once it had run for 10 seconds.
 const HELD_FOR: Duration = Duration::from_secs(20);
 
-/// The seat reservations with a name, and a statement that runs before they are served. The image has the library in /ledger.
+/// The seat reservations with a name, and a statement that runs before they are served.
 pub(crate) fn version(image: &str, name: &str, statement: &str) -> Value {
     let program = format!(
-        "import os, sys, time; sys.path.insert(0, '/ledger'); seats = {{'__name__': '{name}'}}; exec(os.environ['SEATS'], seats); \
+        "import os, sys, time; seats = {{'__name__': '{name}'}}; exec(os.environ['SEATS'], seats); \
          Seats = seats['Seats']; {statement}; seats['raftlog'].serve(Seats({{}}))"
     );
     let machine = json!({"image": image, "command": ["python3", "-c", program], "env": [{"name": "SEATS", "value": SEATS}]});
@@ -39,7 +39,7 @@ pub(crate) fn queries_are_answered_through_a_good_upgrade_and_broken_ones(images
     let image = requirements::image("ledger", images.ledger.as_deref());
     // No query may fail, and only the expected pods may restart. Beside other tests, pods lack the CPU time to answer their probes.
     let installed = OperatorInstallation::exclusive("machines", images);
-    let mut spec = small_spec(3);
+    let mut spec = open_spec(3);
     spec["replicator"] = version(image, "first_version", "pass");
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
@@ -192,6 +192,8 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
     let mut spec = small_spec(1);
     spec["raft"]["snapshot"]["everyOperations"] = json!(5);
     spec["replicator"] = version(image, "first_version", "pass");
+    // With a cap, new members get no operations from before the snapshot.
+    spec["replicator"]["retention"] = json!({"all": false});
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(1);
     cluster.raftctl(1, &["submit", "hold A1 ann 9999"]).unwrap();

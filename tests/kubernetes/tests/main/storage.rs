@@ -5,8 +5,8 @@ use std::time::Duration;
 use kubernetes_tests::command::try_run;
 use kubernetes_tests::installation::{OPERATOR, OperatorInstallation, RELEASE};
 use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
-use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
-use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, open_spec, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest, LATEST_LEVEL};
 use kubernetes_tests::terminal::DocsCommandRunner;
 use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
@@ -21,8 +21,9 @@ const RESIZE: &str = "StorageResizeUnsupported";
 const REQUEST: &str = "/spec/resources/requests/storage";
 
 /// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, unless the host is busy.
-const LOAD: [&str; 6] = [
+const LOAD: [&str; 7] = [
     "bench",
+    "--force",
     "--size=65536",
     "--clients=4",
     "--warm-up=1s",
@@ -33,7 +34,7 @@ const LOAD: [&str; 6] = [
 pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::new("full", images);
     // Without snapshots, the log grows until the disk is full.
-    let mut spec = small_spec(3);
+    let mut spec = open_spec(3);
     spec["storage"]["size"] = json!("64Mi");
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
@@ -73,7 +74,7 @@ pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &ImagesU
     const ROUNDS_MAX: u32 = 40;
     let installed = OperatorInstallation::new("growth", images);
     let class = TestStorageClass::without_expansion(&installed);
-    let mut spec = small_spec(1);
+    let mut spec = open_spec(1);
     spec["storage"]["size"] = json!("64Mi");
     spec["storage"]["storageClassName"] = json!(class.0);
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
@@ -92,7 +93,10 @@ pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &ImagesU
     if (0..ROUNDS_MAX).all(|_| toolbox.raftctl(&load).is_ok()) {
         requirements::skip("volumes are larger than requested");
     }
-    cluster.until_reason(NEARLY_FULL, true, "NoMaxSize");
+    let warning = cluster.until_reason(NEARLY_FULL, true, "NoMaxSize").message;
+    for remedy in ["spec.storage.size", "spec.expire", "spec.replicator.retention"] {
+        assert!(warning.contains(remedy), "{warning}");
+    }
 
     cluster.patch(&json!({"storage": {"maxSize": "512Mi"}}));
     cluster.until_reason(NEARLY_FULL, true, "CannotGrow");
@@ -174,7 +178,7 @@ pub(crate) fn an_infeasible_request_is_reported_and_can_be_lowered(images: &Imag
     until_sizes(&installed, &["1Gi"], "1Gi");
     let failed = json!({"status": {
         "allocatedResources": {"storage": "1Gi"},
-        "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"},
+        "allocatedResourceStatuses": {"storage": "ControllerResizeInProgress"},
         "conditions": [{"type": "ControllerResizeError", "status": "True", "message": "too large"}],
     }});
     installed.kubectl(&[
@@ -314,13 +318,12 @@ pub(crate) fn a_terminating_volume_is_saved_and_the_storage_class_changes(images
 
 pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images: &ImagesUnderTest) {
     let installed = OperatorInstallation::new("history", images);
-    let mut spec = small_spec(3);
-    spec["replicator"] = json!({"retention": {"all": true}});
-    // Without retention.all, a new member would begin with one of these snapshots.
+    let mut spec = open_spec(3);
+    // With a cap, a new member would begin with one of these snapshots.
     spec["raft"]["snapshot"]["everyOperations"] = json!(100);
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
-    cluster.until_status("featureLevel", 6);
+    cluster.until_status("featureLevel", LATEST_LEVEL);
     let toolbox = ToolboxPod::new(&installed, None);
     // The Service's port for submissions serves reads as well.
     let service = |arguments: &[&str]| {
@@ -358,7 +361,7 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
     let machines = KubeNodeFaultInjector::from_env();
     let installed = OperatorInstallation::exclusive("lost", images);
     let _permission = KubeNodeRbacGuard::grant(&installed);
-    let mut spec = small_spec(3);
+    let mut spec = open_spec(3);
     spec["storage"]["replaceLostAfter"] = json!("5m");
     let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);

@@ -57,6 +57,31 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
             json!({"volumes": [{"name": "a", "mountPath": "/run/raftlog", "emptyDir": {}}]}),
             "choose another directory",
         ),
+        (
+            "demo",
+            json!({"expire": [{"prefix": "jobs/", "after": "1d"}], "replicator": {"retention": {"all": false}}}),
+            "cannot be combined with a cap",
+        ),
+        (
+            "demo",
+            json!({"allowErasure": true, "replicator": {"executor": {"stateMachine": {"image": "a"}}}}),
+            "copies that an erasure does not reach",
+        ),
+        (
+            "demo",
+            json!({"expire": [{"prefix": "job", "after": "1d"}]}),
+            "no final separator",
+        ),
+        (
+            "demo",
+            json!({"expire": [{"prefix": "jobs/", "after": "6m"}]}),
+            "minutes, not months",
+        ),
+        (
+            "demo",
+            json!({"archive": {"url": "s3://backups", "keep": "6m"}}),
+            "minutes, not months",
+        ),
         ("demo", json!({"runAsUser": 0}), "as root is not allowed"),
         (
             "demo",
@@ -84,6 +109,10 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
         .try_kubectl(&["scale", "raft/demo", "--replicas=4"])
         .unwrap_err();
     assert!(why.contains("replicas must be odd"), "{why}");
+    // A stored prefix needs no force.
+    let force = json!([{"name": "RAFT_FORCE_EXPIRE", "value": "true"}]);
+    cluster.patch(&json!({"expire": [{"prefix": "job", "after": "1d"}], "env": force}));
+    cluster.patch(&json!({"expire": [{"prefix": "job", "after": "2d"}], "env": null}));
 }
 
 pub(crate) fn missing_requirements_are_reported_and_recovery_is_automatic(images: &ImagesUnderTest) {

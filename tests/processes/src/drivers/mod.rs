@@ -12,7 +12,7 @@
 //! | `schedules` | `subject` or one of `prefixes`, and the `count` for a page | `schedules` (`subject`, `name`, `due_time_ms`, `index`) of all pages |
 //! | `read` | `subjects`, `prefixes`, `from`, `skip_expired`, `expired_through` | `operations` (`index`, `subject`, `data`), `searched_through`, `expired_through` |
 //! | `watch` | the same, and `count` | `operations` |
-//! | `batches` | `subjects`, `resume_token`, `count` | the first `batches` of a watch with that many operations, and the last `resume_token` |
+//! | `batches` | `subjects`, `resume_token`, `count` | the first `batches` of a watch with that many operations, the last `resume_token`, and the index `through` which it has searched |
 //! | `pause`, `resume` | `name` | `paused` |
 //! | `redeliver` | `name`, `subject`, `from` | `queues` |
 //! | `explain` | `subject` | `consumers` (`name`, `state`, `index`, `scheduled`) |
@@ -20,14 +20,18 @@
 //! | `consume` | `name`, `prefixes`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end: `warnings`, except in Rust |
 //! | `stop` | `worker` | |
 //! | `delivery` | | when the next handler begins: its number `handler`, `worker`, `key` (the ID), `attempt`, `postponements`, `index`, `subject`, `data` |
-//! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `fail`, `panic`, `park`, `delay` (for a day), `postpone` (for two days) or `yield` (postpones for 1 ms) | |
+//! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `done` (marks it as done, and returns), `fail`, `panic`, `park`, `delay` (for a day), `postpone` (for two days) or `yield` (postpones for 1 ms) | |
 //! | `cancelled` | `handler` | when it is cancelled |
 //!
 //! `consume` may also have `update`, `attempt_timeout_ms`, `delay_ms`, `drain_ms`, `max_leases`, `max_rate`, another `address`, and
-//! `stubborn`, with which handlers ignore their cancellation.
+//! `stubborn`, with which handlers ignore their cancellation. The drain is 0, or with `default_drain` that of the SDK.
+//! The handler of an operation with the data `marked` begins by marking it as done.
 //! The handler of an operation with the data `block` blocks its thread for 300 ms, and acknowledges it.
 //!
-//! A failure has a reason in `error`. That of an append has `appended` (`no`, `unknown` or `yes`), with `yes` also `first_index`, and
+//! The variables `DRIVER_CA_FILE` and `DRIVER_TOKEN_FILE` of a process become options of its clients. If it cannot create a client, it prints
+//! the error and fails.
+//!
+//! A failure has a reason in `error`, and its text in `message`. That of an append has `appended` (`no`, `unknown` or `yes`), with `yes` also `first_index`, and
 //! after a failed condition `subject` and `index`. The SDK's error for expired operations has their last index in `expired`.
 
 mod deliver;
@@ -36,13 +40,14 @@ mod released;
 mod rust;
 mod rust_workers;
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use test_support::requirements;
 
 use crate::python::PythonInterpreter;
+
+pub use rust::serve_rust_driver;
 
 /// The language of an SDK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +110,11 @@ impl BuiltSdkTestDriver {
         Self(SdkTestDriverProgram::Deliver)
     }
 
+    /// The driver for Rust as a process.
+    pub fn rust_process() -> Self {
+        Self::process(Command::new(crate::binaries::path("rust-sdk-driver")))
+    }
+
     /// The driver for Python. With the flag `--blocking` it uses `Client` instead of `AsyncClient`.
     pub fn python(python: &PythonInterpreter, flags: &[&str]) -> Self {
         let words = python.command("sdk/python/tests/driver.py");
@@ -126,12 +136,39 @@ impl BuiltSdkTestDriver {
         Self::process(crate::java::command("driver"))
     }
 
-    /// The driver for Java on a newer JDK, with calls and handlers on virtual threads.
+    /// The driver for Java, with calls and handlers on virtual threads.
     pub fn java_with_virtual_threads() -> Self {
-        if std::env::var_os("RAFT_TEST_NEW_JDK").is_none() {
-            requirements::skip("set RAFT_TEST_NEW_JDK to the directory of a JDK 21 or newer");
-        }
         Self::process(crate::java::command("virtual-driver"))
+    }
+
+    fn into_command(self) -> Command {
+        match self.0 {
+            SdkTestDriverProgram::Process(command) => *command,
+            other => panic!("the driver {other:?} is no process"),
+        }
+    }
+
+    /// Sets environment variables.
+    ///
+    /// # Panics
+    /// When the driver is no process.
+    #[must_use]
+    pub fn with_variables(self, variables: &[(&str, &str)]) -> Self {
+        let mut command = self.into_command();
+        command.envs(variables.iter().copied());
+        Self::process(command)
+    }
+
+    /// The error of a driver that cannot create its client.
+    ///
+    /// # Panics
+    /// When it can, or is no process.
+    pub async fn fail_to_start(self, address: &str) -> String {
+        let mut command = tokio::process::Command::from(self.into_command());
+        let output = command.arg(address).stdin(Stdio::null()).output().await;
+        let output = output.expect("the driver starts");
+        assert!(!output.status.success(), "{command:?} has created a client");
+        String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
     /// Starts a client of these nodes, each `HOST:PORT`.

@@ -1,4 +1,4 @@
-//! The driver of the Rust SDK, which runs in the test's process.
+//! The driver of the Rust SDK, which runs in the test's process or in `rust-sdk-driver`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -6,11 +6,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use raftlog_client::consumer::Consumer;
 use raftlog_client::{
-    Append, AppendError, Client, Endpoint, Error, LoggedOperation, NewOperation, Options, ScheduleDueTime,
-    ScheduleListQuery, Selection, WaitFor,
+    Append, AppendError, Client, Credentials, Endpoint, Error, LoggedOperation, NewOperation, Options,
+    ScheduleDueTime, ScheduleListQuery, Selection, WaitFor,
 };
 use raftlog_proto::reason;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use super::rust_workers::ScriptedConsumerWorkers;
 
@@ -74,7 +75,44 @@ fn new_client(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
         timeout,
         ..Options::default()
     };
-    Client::new(endpoints, options).expect("there are endpoints")
+    Client::with_credentials(endpoints, options, credentials()).expect("valid endpoints and files")
+}
+
+fn credentials() -> Credentials {
+    let ca = std::env::var_os("DRIVER_CA_FILE").into_iter();
+    let token = std::env::var_os("DRIVER_TOKEN_FILE").into_iter();
+    token.fold(
+        ca.fold(Credentials::default(), Credentials::with_authorities),
+        Credentials::with_token_file,
+    )
+}
+
+/// Makes the calls in the lines of the standard input, and prints their responses.
+///
+/// # Errors
+/// If no client can be created, or a line is no JSON.
+pub async fn serve_rust_driver(addresses: &str) -> Result<(), Box<dyn std::error::Error>> {
+    Client::with_credentials(
+        Endpoint::parse_list(addresses)?,
+        Options::default(),
+        credentials(),
+    )?;
+    let driver = Arc::new(RustSdkTestDriver::new(addresses));
+    let mut calls = JoinSet::new();
+    // This blocks the main thread, and the calls run on others.
+    for line in std::io::stdin().lines() {
+        let call: Value = serde_json::from_str(&line?)?;
+        let driver = Arc::clone(&driver);
+        calls.spawn(async move {
+            let mut response = driver
+                .call(&call, Duration::from_millis(number(&call["timeout_ms"])))
+                .await;
+            response["id"] = call["id"].clone();
+            println!("{response}");
+        });
+    }
+    calls.join_all().await;
+    Ok(())
 }
 
 fn new_operation(given: &Value) -> NewOperation {
@@ -223,7 +261,8 @@ async fn batches(client: &Client, call: &Value) -> Result<Value, Error> {
         let batch = watch.next_or_progress().await?.expect("a watch has no end");
         batches.push(listed(&batch.operations));
         if batches.iter().map(Vec::len).sum::<usize>() >= count {
-            return Ok(json!({"batches": batches, "resume_token": batch.resume_token}));
+            let through = watch.searched_through();
+            return Ok(json!({"batches": batches, "resume_token": batch.resume_token, "through": through}));
         }
     }
 }

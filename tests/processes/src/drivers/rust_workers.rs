@@ -45,8 +45,12 @@ impl ScriptedConsumerWorkers {
             .backoff(millisecond, millisecond)
             .concurrency(usize::try_from(number(&call["concurrency"])).expect("a small number"))
             .update(call["update"] == true)
-            .attempt_timeout(Duration::from_millis(number(&call["attempt_timeout_ms"])))
-            .stop_timeout(Duration::from_millis(number(&call["drain_ms"])));
+            .attempt_timeout(Duration::from_millis(number(&call["attempt_timeout_ms"])));
+        let worker = if call["default_drain"] == true {
+            worker
+        } else {
+            worker.stop_timeout(Duration::from_millis(number(&call["drain_ms"])))
+        };
         let worker = items(&call["prefixes"]).map(text).fold(worker, Worker::prefix);
         let worker = match call["delay_ms"].as_u64() {
             Some(delay) => worker.delay(Duration::from_millis(delay)),
@@ -89,6 +93,9 @@ impl ScriptedConsumerWorkers {
     /// `call` is the one that has started the worker.
     async fn handle(self: Arc<Self>, call: Arc<Value>, delivery: Delivery) -> Result<(), HandlerError> {
         let operation = &delivery.operation;
+        if operation.data == "marked" {
+            delivery.mark_done();
+        }
         let mut outcome = self.begin(json!({
             "worker": call["worker"], "key": delivery.id(), "attempt": delivery.attempt, "postponements": delivery.postponements,
             "index": operation.index, "subject": operation.subject, "data": String::from_utf8_lossy(&operation.data),
@@ -106,6 +113,10 @@ impl ScriptedConsumerWorkers {
         let said = said.expect("the sender is kept");
         match said.split(' ').next() {
             Some("ack") => Ok(()),
+            Some("done") => {
+                delivery.mark_done();
+                Ok(())
+            }
             Some("park") => Err(HandlerError::park(said)),
             Some("delay") => Err(HandlerError::retry_after(Duration::from_hours(24), said)),
             Some("postpone") => Err(HandlerError::postpone(Duration::from_hours(48))),

@@ -70,10 +70,7 @@ pub fn check(
 ) -> Result<(), KeyValueViolation> {
     let (results, histories) = replay(log);
     for response in &written.acknowledged {
-        let expected = results
-            .get(&response.index)
-            .map(String::as_str)
-            .unwrap_or_default();
+        let expected = results.get(&response.index).map_or_default(String::as_str);
         if response.result.as_ref().is_some_and(|result| result != expected) {
             return Err(KeyValueViolation::Result {
                 response: Box::new(response.clone()),

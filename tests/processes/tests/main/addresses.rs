@@ -115,7 +115,7 @@ async fn a_copy_that_has_met_its_original_runs_only_under_a_new_id() {
 
 #[test_support::test]
 async fn data_of_a_pod_run_in_another_namespace_only_after_a_recovery() {
-    let advertise = ["--advertise", "demo-0.demo-peers.shop.svc:5001"];
+    let advertise = ["--insecure", "--advertise", "demo-0.demo-peers.shop.svc:5001"];
     let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&advertise)).await;
     cluster.submit(1, "before").await.expect("a leader");
     cluster.node(1).kill().await;

@@ -115,7 +115,7 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
     ];
     let outcomes = append(at, request(submissions))
         .await
-        .expect("a new cluster has level 3 once it is ready");
+        .expect("a new cluster has all features once it is ready");
     let expected = [
         "1",
         "CONDITION_FAILED index=2 subject=stock/a",
@@ -172,13 +172,13 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
             status.attributes_from,
             status.attributes_hash
         ),
-        (6, 1, log[5].attributes_hash)
+        (7, 1, log[5].attributes_hash)
     );
     assert!(
         status
             .progress
             .iter()
-            .all(|it| it.replicator_feature_level == 6 && it.clock_offset_micros.is_some()),
+            .all(|it| it.replicator_feature_level == 7 && it.clock_offset_micros.is_some()),
         "{status:?}"
     );
     for (name, range) in [
@@ -367,7 +367,8 @@ async fn results_come_for_each_operation_or_the_outcome_says_why_not() {
 #[test_support::test]
 async fn old_conditions_are_decided_by_the_index_of_the_replicator_and_never_guessed() {
     let flags = ["--snapshot-every-operations", "10"];
-    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&flags)).await;
+    let options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+    let mut cluster = TestCluster::start(options.with_cap()).await;
     let at = cluster.address(1);
     let subjects: Vec<String> = (0..64).map(|number| format!("old/{number}")).collect();
     let first: Vec<_> = subjects
@@ -452,7 +453,7 @@ async fn old_conditions_are_decided_by_the_index_of_the_replicator_and_never_gue
     assert_eq!(outcome.error_reason, reason::CONDITION_TOO_OLD, "{outcome:?}");
     let first_index: u64 = outcome.error_metadata["first_index"].parse().unwrap();
     assert!(
-        first_index > 64 && outcome.error_message.contains("--retain-all"),
+        first_index > 64 && outcome.error_message.contains("without a cap"),
         "{outcome:?}"
     );
 }

@@ -18,7 +18,10 @@ const NOT_LISTED: &[&str] = &["does not list member"];
 
 async fn snapshot(cluster: &TestCluster, command: &str, file: &Path, more: &[&str]) -> FinishedProcess {
     let file = file.display().to_string();
-    let arguments = [&["snapshot", command, &file], more].concat();
+    let mut arguments = [&["snapshot", command, &file], more].concat();
+    if command == "save" {
+        arguments.push("--state-only");
+    }
     cluster.raftctl(&arguments).await
 }
 
@@ -318,19 +321,23 @@ async fn save_and_inspect_print_the_same_in_every_format() {
         ("yaml", "crc_valid: true"),
         ("raw", "1"),
     ] {
-        let saved = cluster.raftctl(&["-o", format, "snapshot", "save", &file]).await;
+        let saved = cluster
+            .raftctl(&["-o", format, "snapshot", "save", "--state-only", &file])
+            .await;
         assert!(saved.expect(0, &[]).text().contains(words), "{}", saved.text());
         let inspect = ["-o", format, "snapshot", "inspect", &file];
         let inspected = process::run(binaries::path("raftctl"), &inspect, b"").await;
         assert_eq!(inspected.expect(0, &[]).text(), saved.text());
     }
 
-    let printed = cluster.raftctl(&["snapshot", "save", "-"]).await;
+    let printed = cluster.raftctl(&["snapshot", "save", "--state-only", "-"]).await;
     fs::write(&file, &printed.expect(0, &[]).stdout).expect("the directory can be written");
     let inspected = cluster
         .raftctl(&["-o", "raw", "snapshot", "inspect", &file])
         .await;
     assert_eq!(inspected.expect(0, &[]).text(), "1\n");
-    let full = cluster.raftctl_to_a_full_disk(&["snapshot", "save", "-"]).await;
+    let full = cluster
+        .raftctl_to_a_full_disk(&["snapshot", "save", "--state-only", "-"])
+        .await;
     full.expect(1, &["No space left", "delete the incomplete output"]);
 }

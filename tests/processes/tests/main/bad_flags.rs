@@ -36,6 +36,18 @@ async fn wrong_usage_exits_with_2() {
             "--peer",
         ),
         ("raft-node", &["--id", "1", "--expire", "jobs/=7"], "a unit"),
+        ("raft-node", &["--id", "1", "--expire", "jobs/=6m"], "6min"),
+        (
+            "raft-node",
+            &["--id", "1", "--expire", "jobs=7d"],
+            "--force-expire",
+        ),
+        ("raft-replicator", &["--id", "1", "--retain-age", "6m"], "6min"),
+        (
+            "raft-node",
+            &["--id", "1", "--expire=jobs/=7d", "--expire-file=rules"],
+            "cannot be used with",
+        ),
         (
             "raft-node",
             &["--id", "1", "--expire=a=1d", "--expire=ab=1d"],

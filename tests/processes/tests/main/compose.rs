@@ -42,6 +42,7 @@ fn services_have_the_documented_ports_and_network() {
             node["environment"]["RAFT_REPLICATOR"],
             format!("http://q4node{n}:600{n}")
         );
+        assert_eq!(node["environment"]["RAFT_INSECURE"], "true");
         assert_eq!(node["image"], "raft-node");
         let replicator = &compose["services"][format!("q4node{n}")];
         assert!(
@@ -53,6 +54,7 @@ fn services_have_the_documented_ports_and_network() {
             format!("0.0.0.0:600{n}")
         );
         assert_eq!(replicator["environment"]["RAFT_ID"], n.to_string());
+        assert_eq!(replicator["environment"]["REPLICATOR_INSECURE"], "true");
         assert_eq!(replicator["image"], "raft-replicator");
     }
     for (name, service) in services {
@@ -73,6 +75,22 @@ fn services_have_the_documented_ports_and_network() {
         strings(&compose["services"]["client"]["command"]).first(),
         Some(&"--interval")
     );
+}
+
+#[test_support::test]
+fn images_and_packages_open_no_server() {
+    for name in [
+        "Dockerfile",
+        "debian/raft-node.service",
+        "debian/raft-replicator.service",
+        "debian/raftlog.default",
+    ] {
+        let file = binaries::workspace().join("deploy").join(name);
+        let text = fs::read_to_string(file).expect("the file is there");
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            assert!(!line.to_lowercase().contains("insecure"), "{name}: {line}");
+        }
+    }
 }
 
 #[test_support::test]

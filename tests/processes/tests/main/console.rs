@@ -196,11 +196,17 @@ async fn expect_overview(browser: &mut HeadlessBrowser) {
     wait_until(browser, "the operations on the screen", OPERATIONS_FIT).await;
 }
 
+/// The text as all pages show it.
+fn marked(text: &str) -> String {
+    text.replace('\u{202e}', "U+202E").replace('\u{2069}', "U+2069")
+}
+
 /// The filter finds operation 4, which is no longer among the latest and has this subject.
 async fn expect_filter(browser: &mut HeadlessBrowser, subject: &str) {
+    let shown = Value::from(marked(subject));
     let subject = Value::from(subject);
     let only_match = format!(
-        "operations.children.length === 1 && operations.querySelector('.subject').textContent === {subject} \
+        "operations.children.length === 1 && operations.querySelector('.subject').textContent === {shown} \
          && Date.parse(operations.querySelector('time').dateTime) > 0"
     );
     for (prefix, expected) in [
@@ -238,8 +244,8 @@ async fn expect_consumer(browser: &mut HeadlessBrowser, cluster: &TestCluster, r
         "consumers.querySelector('.subject').textContent === {} && consumers.querySelector('.error').textContent === {} \
          && !consumers.querySelector('script, img') && /billing8 operations pending.*mailer1 operation pending/.test(consumers.textContent) \
          && findings.textContent.includes('Consumer mailer has 1 parked queue')",
-        Value::from(subject),
-        Value::from(error.as_str()),
+        Value::from(marked(subject)),
+        Value::from(marked(&error)),
     );
     wait_until(browser, "the parked queue", &is_shown).await;
 
@@ -261,7 +267,8 @@ pub(crate) async fn expect_width_to_fit(browser: &mut HeadlessBrowser) {
 #[test_support::test(Browser)]
 async fn browser_shows_operations_and_the_death_of_a_leader() {
     let mut browser = HeadlessBrowser::start().await;
-    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(5)).await;
+    // Beside a browser on a busy host, short timeouts leave five members without a leader.
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(5)).await;
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0", "--name", "orders"]);
     let address = address_of_page(&mut ui).await;
     browser.show_on(DESKTOP).await;
@@ -287,12 +294,13 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
         &mut browser,
         "the operations",
         "operations.children.length === 3 && operations.textContent.includes('<script>failures') \
+         && operations.textContent.includes('U+202E') \
          && !operations.querySelector('script, img')",
     )
     .await;
     expect_width_to_fit(&mut browser).await;
 
-    let marked_up = "<img src=x onerror=failures.push('subject')>/?#%";
+    let marked_up = "<img src=x onerror=failures.push('subject')>/?#%\u{202e}";
     cluster
         .raftctl(&["submit", "--subject", marked_up, "odd"])
         .await
@@ -334,6 +342,15 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
         }
     }
 
+    for number in [2, 4] {
+        let find = format!("index.value = {number}; document.getElementById('find').requestSubmit()");
+        browser.evaluate(&find).await.expect("an operation");
+        let is_marked =
+            r"details.textContent.includes('U+202E') && !document.body.innerText.includes('\u202e')";
+        wait_until(&mut browser, "a marked character", is_marked).await;
+        browser.press("Escape", 27).await;
+        wait_until(&mut browser, "the end of the details", "!details.open").await;
+    }
     browser
         .evaluate("index.value = 3; document.getElementById('find').requestSubmit()")
         .await

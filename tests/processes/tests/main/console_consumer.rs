@@ -7,17 +7,17 @@ use serde_json::json;
 use crate::console::{
     DESKTOP, FAILURES, PHONE, address_of_page, expect_width_to_fit, save_screenshot, wait_until,
 };
-use crate::console_events::{HELPERS, enter, expect_texts, run, type_prefix};
+use crate::console_events::{HELPERS, enter, expect_texts, run, tab_to, type_prefix};
 use crate::consumers::{ConsumerHttpClient, append_all};
 use crate::raftctl_consumers::park;
 
 const MARKUP: &str = "<img src=x onerror=failures.push('markup')>";
 
-async fn expect_shown(browser: &mut HeadlessBrowser, text: &str) {
+pub(crate) async fn expect_shown(browser: &mut HeadlessBrowser, text: &str) {
     wait_until(browser, text, &format!("shows({})", json!(text))).await;
 }
 
-async fn confirm(browser: &mut HeadlessBrowser, question: &str, outcome: &str) {
+pub(crate) async fn confirm(browser: &mut HeadlessBrowser, question: &str, outcome: &str) {
     expect_texts(browser, "dialog[open] h2", question).await;
     enter(browser, "#proceed").await;
     expect_shown(browser, outcome).await;
@@ -33,8 +33,8 @@ async fn stuck_consumer(cluster: &TestCluster) -> ConsumerHttpClient {
     let lease = billing.lease("").await;
     let postponement = json!({"action": "postpone", "delay": "2h", "error": "waits for the bank"});
     assert!(billing.end(&lease, postponement).await);
-    park(cluster, "billing", 1, "card 4242 was declined").await;
-    park(cluster, "billing", 1, "card 1881 was declined").await;
+    park(cluster, "billing", 1, "card 402 was declined").await;
+    park(cluster, "billing", 1, "card 503 was declined").await;
     park(cluster, "billing", 147, "HTTP 503 from the payment service").await;
     billing
 }
@@ -57,7 +57,24 @@ async fn expect_pages_and_filters(browser: &mut HeadlessBrowser) {
         expect_shown(browser, text).await;
     }
     save_screenshot(browser, "console-consumer.png", false).await;
-    enter(browser, "#next").await;
+    run(browser, "all.click(); retry.click()").await;
+    let left_out = "Only the 100 queues on this page are selected. 50 more of the 150 that match";
+    wait_until(
+        browser,
+        left_out,
+        &format!("effect.textContent.includes('{left_out}')"),
+    )
+    .await;
+    enter(browser, "#cancel").await;
+    expect_texts(browser, "#select-more", "Select all 150").await;
+    enter(browser, "#select-more").await;
+    wait_until(browser, "all queues", "shows('Retry 150…') && !shows('Only the')").await;
+    run(browser, "history.back()").await;
+    expect_shown(browser, "100 queues, the oldest first").await;
+
+    run(browser, "document.querySelector('.skip').focus()").await;
+    tab_to(browser, "next").await;
+    browser.press("Enter", 13).await;
     wait_until(
         browser,
         "the second page",
@@ -121,6 +138,8 @@ async fn expect_actions(browser: &mut HeadlessBrowser, cluster: &TestCluster, bi
     )
     .await;
     confirm(browser, "Redeliver 1 queue?", "Nothing has changed").await;
+    run(browser, "subject.value = 'orders/none'").await;
+    confirm(browser, "Redeliver 1 queue?", "has no operation from index 2 on").await;
     run(browser, "subject.value = 'orders/2'").await;
     confirm(browser, "Redeliver 1 queue?", "Redelivering 1 queue.").await;
     assert_eq!(billing.consume(1).await, [2]);
@@ -131,6 +150,60 @@ async fn expect_actions(browser: &mut HeadlessBrowser, cluster: &TestCluster, bi
     billing.wait_for(json!({"paused": true})).await;
     enter(browser, "#resume").await;
     confirm(browser, "Resume billing?", "Pause consumer").await;
+}
+
+/// Scrolls to an element, and returns the place of its centre.
+async fn place_of(browser: &mut HeadlessBrowser, selector: &str) -> (f64, f64) {
+    let script = format!(
+        "{{
+            const element = document.querySelector({});
+            element.scrollIntoView({{block: 'center'}});
+            const box = element.getBoundingClientRect();
+            [box.x + box.width / 2, box.y + box.height / 2];
+        }}",
+        json!(selector)
+    );
+    serde_json::from_value(browser.evaluate(&script).await.unwrap()).unwrap()
+}
+
+/// The lists say when they stand still, and a finger does not stop them. Their queues are `orders/4` and `orders/40` to `orders/49`.
+async fn expect_use_on_a_phone(browser: &mut HeadlessBrowser, billing: &ConsumerHttpClient) {
+    const FOLLOWING: &str = ".tools .following";
+    type_prefix(browser, "orders/4").await;
+    wait_until(browser, "the queues", "queues.rows.length === 11").await;
+    let (x, y) = place_of(browser, "#queues tr:nth-child(5) .error").await;
+    browser.point_at(x, y).await;
+    expect_texts(browser, FOLLOWING, "Paused while you point at a list").await;
+    browser.point_at(1.0, 1.0).await;
+
+    browser.show_on(PHONE).await;
+    let (x, y) = place_of(browser, "#queues tr:nth-child(5) .error").await;
+    browser.tap(x, y).await;
+    run(
+        browser,
+        "window.focused = queues.rows[4].querySelector('a'); focused.focus()",
+    )
+    .await;
+    billing
+        .request("POST /drop", json!({"indexes": [4]}))
+        .await
+        .json(200);
+    let has_followed = "queues.rows.length === 10 && document.activeElement === focused";
+    wait_until(browser, "the lists to follow", has_followed).await;
+
+    run(browser, "queues.lastChild.querySelector('input').click()").await;
+    expect_texts(browser, FOLLOWING, "Paused while queues are selected").await;
+    enter(browser, "#drop").await;
+    let are_apart = "proceed.getBoundingClientRect().left - cancel.getBoundingClientRect().right >= 24";
+    wait_until(browser, "a gap between Cancel and Drop", are_apart).await;
+    confirm(browser, "Drop the next event of 1 queue?", "Dropped 1 event.").await;
+    wait_until(browser, "the other queues", "queues.rows.length === 9").await;
+    for top in ["0", "document.body.scrollHeight"] {
+        let is_in_sight = format!(
+            "scrollTo(0, {top}); outcome.getBoundingClientRect().top >= 0 && outcome.getBoundingClientRect().bottom <= innerHeight"
+        );
+        wait_until(browser, "the result on the screen", &is_in_sight).await;
+    }
 }
 
 #[test_support::test(Browser)]
@@ -169,7 +242,7 @@ async fn browser_shows_the_queues_of_a_consumer_and_acts_on_those_that_were_show
             })
             .await;
     }
-    browser.show_on(PHONE).await;
+    expect_use_on_a_phone(&mut browser, &billing).await;
     expect_width_to_fit(&mut browser).await;
     assert_eq!(browser.evaluate("failures").await, Ok(json!([])));
 
@@ -179,6 +252,6 @@ async fn browser_shows_the_queues_of_a_consumer_and_acts_on_those_that_were_show
         .open(&format!("http://{address}/consumer?name=billing"), "")
         .await;
     let has_no_actions =
-        "shows('Read-only') && shows('orders/4') && !shows('Retry…') && !shows('Pause consumer')";
+        "shows('Read-only') && shows('orders/5') && !shows('Retry…') && !shows('Pause consumer')";
     wait_until(&mut browser, "a page without actions", has_no_actions).await;
 }

@@ -21,7 +21,8 @@ pub(crate) const HELPERS: &str = "
     window.texts = (selector) => [...document.querySelectorAll(selector)].map((it) => it.textContent).join('|');
     window.shows = (text) => document.body.innerText.includes(text);
     window.indexes = () => [...document.querySelectorAll('.index')].map((it) => Number(it.textContent.slice(1)));
-    window.has = (newest, oldest) => String(indexes()) === String(Array.from({length: newest - oldest + 1}, (_, n) => newest - n));";
+    window.has = (newest, oldest) => String(indexes()) === String(Array.from({length: newest - oldest + 1}, (_, n) => newest - n));
+    window.rises = (oldest, newest) => String(indexes()) === String(Array.from({length: newest - oldest + 1}, (_, n) => oldest + n));";
 
 /// `JSON.parse` would change the numbers, the escape and the order, and lose a key.
 const ORDER: &str =
@@ -56,6 +57,18 @@ pub(crate) async fn enter(browser: &mut HeadlessBrowser, selector: &str) {
     browser.press("Enter", 13).await;
 }
 
+/// Checks that a few presses of Tab lead from the focus to the element with this ID.
+pub(crate) async fn tab_to(browser: &mut HeadlessBrowser, id: &str) {
+    const PRESSES_MAX: usize = 20;
+    for _ in 0..PRESSES_MAX {
+        browser.press("Tab", 9).await;
+        if browser.evaluate("document.activeElement.id").await == Ok(json!(id)) {
+            return;
+        }
+    }
+    panic!("{PRESSES_MAX} presses of Tab do not reach {id}");
+}
+
 pub(crate) async fn type_prefix(browser: &mut HeadlessBrowser, prefix: &str) {
     let typing = format!(
         "prefix.value = {}; prefix.dispatchEvent(new Event('input'))",
@@ -83,8 +96,10 @@ async fn expect_pages(browser: &mut HeadlessBrowser, client: &Client) {
     wait_until(browser, "the newest events", "has(151, 127)").await;
     for (link, expected) in [
         ("#older", "has(126, 102)"),
-        ("#oldest", "has(25, 1) && older.hidden"),
-        ("#newer", "has(50, 26)"),
+        ("#newer", "has(151, 127)"),
+        ("#oldest", "rises(1, 25) && older.hidden"),
+        ("#newer", "rises(26, 50) && document.activeElement === newer"),
+        ("#older", "rises(1, 25)"),
         ("#newest", "has(151, 127) && subjects.children.length === 2"),
         (
             "#subjects a",
@@ -105,6 +120,16 @@ async fn expect_pages(browser: &mut HeadlessBrowser, client: &Client) {
     }
     run(browser, "history.back()").await;
     wait_until(browser, "the previous view", "has(150, 126)").await;
+
+    run(browser, "history.back()").await;
+    wait_until(browser, "a middle page", "!next.hidden && !older.hidden").await;
+    run(browser, "document.querySelector('.skip').focus()").await;
+    tab_to(browser, "next").await;
+    for (key, code) in [("Tab", 9), ("ArrowDown", 40)] {
+        browser.press(key, code).await;
+    }
+    expect_texts(browser, "#subjects :focus bdi", "orders/151").await;
+    tab_to(browser, "older").await;
 }
 
 /// Appends the events 152 to 154, to the subject that the page shows.
@@ -135,12 +160,17 @@ async fn expect_json(browser: &mut HeadlessBrowser, client: &Client) {
     wait_until(browser, "headers on one line", &format!("{heights}.size === 1")).await;
     run(browser, "formatted.click()").await;
     expect_texts(browser, ".event:first-child pre", ORDER).await;
+    enter(browser, "#oldest").await;
+    expect_texts(browser, ".index", "#5|#152|#153|#154").await;
 }
 
 /// Appends the events 155 to 157, and opens their subject, which is the only one with its prefix.
 async fn expect_any_data(browser: &mut HeadlessBrowser, client: &Client) {
     let subject = "<img src=x onerror=failures.push(1)> +&?#%\u{202e}cba";
-    let text = "<script>failures.push(2)</script>\u{1b}\u{2066}";
+    // A keycap, a line end, a family, the flag of Wales and a Persian word need their invisible characters.
+    let whole = "1\u{fe0f}\u{20e3}\r\n\u{1f469}\u{200d}\u{1f467} \u{1f3f4}\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f} \
+                 \u{645}\u{6cc}\u{200c}\u{631}\u{648}\u{645}";
+    let text = format!("<script>failures.push(2)</script>\u{1b}\u{2066}{whole}\r1\u{fe0f}a\u{200d}");
     let large = "漢".repeat(3_000);
     let data = [text.as_bytes(), b"\x00\xffA", large.as_bytes()];
     let events = data.map(|data| {
@@ -158,7 +188,7 @@ async fn expect_any_data(browser: &mut HeadlessBrowser, client: &Client) {
     expect_texts(
         browser,
         ".event:last-child pre",
-        "<script>failures.push(2)</script>U+001BU+2066",
+        &format!("<script>failures.push(2)</script>U+001BU+2066{whole}U+000D1U+FE0FaU+200D"),
     )
     .await;
     wait_until(
@@ -218,7 +248,8 @@ async fn drop_history(cluster: &mut TestCluster, client: &Client) {
 async fn browser_shows_subjects_and_follows_their_events() {
     let mut browser = HeadlessBrowser::start().await;
     let flags = ["--snapshot-every-operations", "10"];
-    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&flags)).await;
+    let options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+    let mut cluster = TestCluster::start(options.with_cap()).await;
     let client = cluster.client(raftlog_client::Options::default());
     let rejection = cluster.directory().join("refusal");
     let mut ui = TestProcess::spawn_with(
@@ -295,7 +326,7 @@ async fn browser_shows_subjects_and_follows_their_events() {
 }
 
 #[test_support::test(Browser)]
-async fn an_open_page_replaces_erased_events_and_drops_expired_ones() {
+async fn browser_replaces_erased_events_and_drops_expired_ones() {
     let mut browser = HeadlessBrowser::start().await;
     let raftctl = || processes::binaries::path("raftctl");
     let server = DevServer::start_binary(raftctl(), &["--allow-erasure", "--expire=jobs/=1s"]).unwrap();
@@ -347,6 +378,24 @@ async fn expect_schedule(browser: &mut HeadlessBrowser, client: &Client, address
     wait_until(browser, "a pending schedule", "shows('unpaid is due at 20')").await;
     assert!(client.cancel_schedule("orders/1", "unpaid").await.unwrap());
     wait_until(browser, "its cancellation", "!shows('Pending schedules')").await;
+
+    for subject in ["orders/2", "trials/ann"] {
+        let operation = NewOperation::new("ended").subject(subject);
+        let set = client.set_schedule("end", Duration::from_hours(24), operation);
+        set.await.unwrap();
+    }
+    expect_texts(browser, "#subjects bdi", "orders/1|orders/2").await;
+    type_prefix(browser, "tri").await;
+    expect_texts(browser, "#subjects bdi", "trials/").await;
+    enter(browser, "#subjects a").await;
+    expect_texts(browser, "#subjects a", "trials/annonly scheduled").await;
+    enter(browser, "#subjects a").await;
+    wait_until(
+        browser,
+        "its schedule",
+        "shows('end is due at') && !shows('spelling')",
+    )
+    .await;
 }
 
 /// A consumer keeps a job from expiring until the page has shown it.

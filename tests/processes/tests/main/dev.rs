@@ -38,16 +38,16 @@ async fn a_data_directory_keeps_the_log_for_a_start_on_another_port() {
 }
 
 #[test_support::test]
-async fn rules_act_without_a_grace_period_and_need_an_event_store() {
+async fn rules_act_without_a_grace_period_and_exclude_a_cap() {
     let server = DevServer::start_binary(binaries::path("raftctl"), &["--expire=jobs/=1s"]).unwrap();
     let index = http(&server).append("jobs/1", "resize").await;
     wait_until_expired(&http(&server), index).await;
     raftctl(&["dev", "--expire=a=1s", "--expire=ab=1s"])
         .await
         .expect(2, &["overlap"]);
-    raftctl(&["demo", "--expire=jobs/=1s"])
+    raftctl(&["demo", "--expire=jobs/=1s", "--retain-all=false"])
         .await
-        .expect(2, &["--event-store"]);
+        .expect(2, &["with a cap"]);
 }
 
 fn http(server: &DevServer) -> TestHttpClient {

@@ -103,6 +103,62 @@ async fn a_node_that_lost_its_directory_does_not_vote() {
     cluster.wait_until_unready(lost, &["does not list member"]).await;
 }
 
+/// The flags of a sole founder name no other member, so it learns of them only by their calls.
+#[test_support::test]
+async fn a_founder_that_lost_its_directory_runs_no_second_cluster() {
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    cluster.submit(1, "before").await.expect("the cluster works");
+    for _ in 0..2 {
+        let node = cluster.start_new_node().await;
+        let address = cluster.address(node).to_string();
+        cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
+        cluster.promote(node).await;
+    }
+    let restart_empty = async |cluster: &mut TestCluster| {
+        cluster.node(1).delete_directory();
+        cluster.replicator(1).kill().await;
+        cluster.replicator(1).delete_directory();
+        cluster.replicator(1).start();
+        cluster.node(1).start();
+    };
+    cluster.node(1).add_argument("--throwaway-cluster=false");
+
+    // While the others are down, nothing tells it of them.
+    for node in 1..=3 {
+        cluster.node(node).kill().await;
+    }
+    restart_empty(&mut cluster).await;
+    cluster.wait_until_nodes_are_ready(&[1]).await;
+    cluster.node(2).start();
+    for starts_again in [true, false] {
+        let process = cluster.node(1).process();
+        assert_eq!(process.wait().await.code(), Some(1));
+        let error = process.stderr().join("\n");
+        assert!(
+            error.contains("second cluster") && error.contains("member replace 1"),
+            "{error}"
+        );
+        if starts_again {
+            cluster.node(2).kill().await;
+            cluster.node(1).start();
+        }
+    }
+
+    cluster.node(2).start();
+    cluster.node(3).start();
+    cluster.leader_among(&[2, 3]).await;
+    restart_empty(&mut cluster).await;
+    cluster
+        .wait_until_unready(1, &["has been called by cluster"])
+        .await;
+    cluster.raftctl(&["member", "replace", "1"]).await.expect(0, &[]);
+    cluster.node(1).terminate().await;
+    cluster.node(1).start();
+    cluster.wait_until_ready().await;
+    let read = cluster.raftctl(&["watch", "-o", "raw"]).await;
+    assert_eq!(read.expect(0, &[]).text(), "before\n");
+}
+
 /// Three empty nodes are a majority of the nodes in the flags, but not of the cluster.
 #[test_support::test]
 #[ignore = "long test of a rare fault"]

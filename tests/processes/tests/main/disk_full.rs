@@ -29,16 +29,14 @@ async fn submit_once(cluster: &TestCluster, number: usize) -> Result<(), String>
     response.map(drop).map_err(|status| status.to_string())
 }
 
-/// Checks that the cluster has committed as many operations as `accepted` contains, and that each replicator holds the last of them.
-/// A replicator that meets a full disk drops the operations that a snapshot covers.
-async fn assert_logs_end_with(cluster: &TestCluster, accepted: &[Vec<u8>]) {
-    for (node, log) in cluster.retained_logs().await {
-        let last = log.last().map(|last| last.index);
-        assert_eq!(last, Some(accepted.len() as u64), "replicator {node}");
-        let held: Vec<Vec<u8>> = log.iter().map(|logged| logged.data.to_vec()).collect();
+/// Checks that each replicator has exactly the `accepted` operations. A full disk makes it drop none.
+async fn assert_logs_are(cluster: &TestCluster, accepted: &[Vec<u8>]) {
+    for (node, log) in cluster.settled_logs(&cluster.numbers()).await {
         assert!(
-            accepted.ends_with(&held),
-            "replicator {node} holds other operations"
+            log.iter().map(|logged| &logged.data).eq(accepted),
+            "replicator {node} has {} operations instead of these {}",
+            log.len(),
+            accepted.len()
         );
     }
 }
@@ -114,7 +112,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     accepted.push(last);
     volumes[&1].free_space();
     cluster.wait_until_ready().await;
-    assert_logs_end_with(&cluster, &accepted).await;
+    assert_logs_are(&cluster, &accepted).await;
 }
 
 #[test_support::test]
@@ -143,7 +141,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     assert!(cluster.status(1).await.expect("it runs").disk_full);
     volume.free_space();
     cluster.wait_until_ready().await;
-    assert_logs_end_with(&cluster, &vec![operation(0); 80]).await;
+    assert_logs_are(&cluster, &vec![operation(0); 80]).await;
 }
 
 #[test_support::test]
@@ -163,7 +161,7 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
     }
     volume.free_space();
     cluster.wait_until_ready().await;
-    assert_logs_end_with(&cluster, &(0..count).map(operation).collect::<Vec<_>>()).await;
+    assert_logs_are(&cluster, &(0..count).map(operation).collect::<Vec<_>>()).await;
 }
 
 #[test_support::test]
@@ -182,10 +180,7 @@ async fn reads_survive_failovers_after_a_burst_has_filled_the_disks_of_the_follo
 async fn read_after_failovers(full: &[u32], mebibytes: u32) {
     let mount = |&node: &u32| (node, TestVolume::mount(mebibytes));
     let volumes: BTreeMap<u32, TestVolume> = full.iter().map(mount).collect();
-    let mut options = TestClusterConfig::quick()
-        .of(3)
-        .with_node_flags(&["--retain-all"]);
-    options.replicator_flags.push("--retain-all".to_owned());
+    let mut options = TestClusterConfig::quick().of(3);
     options.volumes = volume::directories(&volumes);
     let mut cluster = TestCluster::start(options).await;
     cluster.make_leader(1).await;
@@ -268,7 +263,7 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
         accepted += 1;
         for node in 1..=3 {
             let status = cluster.status(node).await.map_err(|status| status.to_string())?;
-            if status.first_index <= 1 {
+            if api::node_first_index(&status) <= 1 {
                 return Err(format!("node {node} holds all of {accepted} operations"));
             }
         }
@@ -289,7 +284,7 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
         submit_once(&cluster, accepted).await
     })
     .await;
-    assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
+    assert_logs_are(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
 }
 
 /// As on ZFS, preallocated files hold no space. An empty disk reserve file keeps the node from allocating its reserve segment again.
@@ -299,7 +294,8 @@ async fn a_ballast_holds_the_reserve_where_preallocation_does_not() {
     let volumes = TestVolume::mount_each(1, 2 * VOLUME_MEBIBYTES);
     let mut cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
-        ..TestClusterConfig::quick().of(1)
+        // Without a cap, the node refuses appends before it needs its reserve.
+        ..TestClusterConfig::quick().of(1).with_cap()
     })
     .await;
     submit_once(&cluster, 0).await.unwrap();

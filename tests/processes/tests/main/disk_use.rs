@@ -23,13 +23,16 @@ const BATCH: usize = 200;
 /// The number of batches, which are half as large again as a volume.
 const BATCHES: usize = 12;
 
-/// Starts a cluster with a node on each of these volumes.
+/// Starts a cluster with a cap, and a node on each of these volumes.
 async fn start_on(volumes: &BTreeMap<u32, TestVolume>) -> TestCluster {
     let nodes = u32::try_from(volumes.len()).expect("there are few volumes");
     let flags = ["--snapshot-every-operations", "1000000"];
     TestCluster::start(TestClusterConfig {
         volumes: volume::directories(volumes),
-        ..TestClusterConfig::quick().of(nodes).with_node_flags(&flags)
+        ..TestClusterConfig::quick()
+            .of(nodes)
+            .with_cap()
+            .with_node_flags(&flags)
     })
     .await
 }

@@ -163,7 +163,7 @@ async fn verify_finds_a_state_machine_that_diverged_after_its_upgrade() {
 }
 
 #[test_support::test]
-async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results_are_reported() {
+async fn state_machine_of_a_new_member_starts_from_a_snapshot_and_changed_results_are_reported() {
     let sockets = tempfile::tempdir().expect("a directory");
     let start = |node: usize, state: &SharedSumState, is_upgraded| {
         let summer = SumStateMachine {
@@ -176,18 +176,9 @@ async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results
     let mut programs: Vec<InProcessStateMachine> = (1..=NODES)
         .map(|node| start(node, &SharedSumState::default(), false))
         .collect();
-    let mut options = TestClusterConfig::quick()
-        .of(3)
-        .with_node_flags(&["--retain-all"]);
+    let mut options = TestClusterConfig::quick().of(3);
     let url = format!("unix://{}/{{node}}", sockets.path().display());
-    let flags = [
-        "--executor",
-        "state-machine",
-        "--state-machine",
-        &url,
-        "--retain-all",
-        NO_REPLAY,
-    ];
+    let flags = ["--executor", "state-machine", "--state-machine", &url, NO_REPLAY];
     options.replicator_flags.extend(flags.map(str::to_owned));
     let mut cluster = TestCluster::start(options).await;
     let client = cluster.client(ClientOptions::default());
@@ -222,7 +213,7 @@ async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results
         cluster.make_leader(1).await;
         let file = sockets.path().join(format!("snapshot-{sum}"));
         let saved = cluster
-            .raftctl(&["snapshot", "save", file.to_str().expect("UTF-8")])
+            .raftctl(&["snapshot", "save", "--state-only", file.to_str().expect("UTF-8")])
             .await;
         saved.expect(0, &[]);
         cluster.node(3).kill().await;

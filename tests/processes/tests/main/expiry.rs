@@ -1,4 +1,4 @@
-//! How cutoffs move: despite consumers at the second age, and on a full disk.
+//! How cutoffs move: despite consumers at the second age, by the rules in a file, behind a schedule, and on a full disk.
 
 use std::time::Duration;
 
@@ -27,16 +27,14 @@ async fn append_noise(client: &TestHttpClient) -> Result<(), String> {
         .ok_or_else(|| format!("{response:?}"))
 }
 
-fn event_store(rules: &[&str]) -> TestClusterConfig {
-    let flags = [&["--retain-all", "--expire-grace=0s"], rules].concat();
-    let mut config = TestClusterConfig::quick().of(1).with_node_flags(&flags);
-    config.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    config
+fn with_rules(rules: &[&str]) -> TestClusterConfig {
+    let flags = [&["--expire-grace=0s"], rules].concat();
+    TestClusterConfig::quick().of(1).with_node_flags(&flags)
 }
 
 #[test_support::test]
 async fn consumer_without_workers_holds_back_one_rule_and_loses_operations_to_the_other() {
-    let cluster = TestCluster::start(event_store(&["--expire=jobs/=1s", "--expire=metrics/=1s..1s"])).await;
+    let cluster = TestCluster::start(with_rules(&["--expire=jobs/=1s", "--expire=metrics/=1s..1s"])).await;
     let client = TestHttpClient::at(cluster.address(1));
     let consumer = ConsumerHttpClient::new(&client, "idle")
         .create(json!({"start": "first"}))
@@ -77,12 +75,57 @@ async fn consumer_without_workers_holds_back_one_rule_and_loses_operations_to_th
 }
 
 #[test_support::test]
+async fn rules_follow_their_file_and_a_reminder_that_keeps_settings_is_named() {
+    let mut cluster = TestCluster::prepare(with_rules(&[])).await;
+    let file = cluster.directory().join("rules");
+    let write = |rules: &str| {
+        let next = file.with_extension("next");
+        std::fs::write(&next, rules).unwrap();
+        std::fs::rename(&next, &file).unwrap();
+    };
+    write("jobs/=1s\norders/=1s\n");
+    cluster
+        .node(1)
+        .add_argument(&format!("--expire-file={}", file.display()));
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    let client = TestHttpClient::at(cluster.address(1));
+    for query in [
+        "subject=jobs/1&name=reminder&after=300d",
+        "subject=jobs/2&name=soon&after=1ms",
+    ] {
+        let line = format!("PUT /v1/schedules?{query}");
+        client.request(&line, &[], "data").await.json(200);
+    }
+    let wait_for_text = async |command: &[&str], parts: &[&str]| {
+        eventually(&format!("{parts:?}"), async || {
+            let text = cluster.raftctl(command).await.text();
+            parts
+                .iter()
+                .all(|part| text.contains(part))
+                .then_some(())
+                .ok_or(text)
+        })
+        .await;
+    };
+    wait_for_text(&["expiry", "status"], &["A pending schedule", "jobs/1#reminder"]).await;
+    wait_for_text(&["explain"], &["stay readable"]).await;
+
+    write("jobs/=1");
+    wait_for_text(&["explain"], &["--expire-file", "a unit"]).await;
+    let order = client.append("orders/1", "placed").await;
+    write("jobs/=1s");
+    wait_until_expired(&client, client.append("jobs/3", "x").await).await;
+    assert_eq!(client.get(&format!("/v1/operations/{order}")).await.status, 200);
+}
+
+#[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn full_disk_heals_once_the_consumer_has_finished() {
     let volumes = TestVolume::mount_each(1, VOLUME_MEBIBYTES);
     let cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
-        ..event_store(&["--expire=jobs/=1s"])
+        ..with_rules(&["--expire=jobs/=1s"])
     })
     .await;
     let client = TestHttpClient::at(cluster.address(1));
@@ -113,7 +156,7 @@ async fn full_replicator_heals_far_behind_its_node() {
     // They take more than the replicator's memory and reserves together.
     const JOBS: usize = 200;
     let volume = TestVolume::mount(VOLUME_MEBIBYTES);
-    let mut cluster = TestCluster::prepare(event_store(&["--expire=jobs/=1s"])).await;
+    let mut cluster = TestCluster::prepare(with_rules(&["--expire=jobs/=1s"])).await;
     let usual = cluster.replicator(1).directory().display().to_string();
     let separate = volume.path().join("replicator").display().to_string();
     cluster

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
+use raftlog_access::status::HIDDEN;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use serde_json::Value;
@@ -102,11 +103,12 @@ async fn failing_snapshots_are_reported_until_they_succeed() {
     assert!(failure.message.contains("no room"), "{failure:?}");
     assert!(!failure.message.contains(char::is_control), "{failure:?}");
     let status = json_status(&cluster).await.expect("the node runs");
-    assert_eq!(status["snapshot_failure"]["message"], failure.message);
+    assert_eq!(status["snapshot_failure"]["message"], HIDDEN);
+    assert!(!status.to_string().contains("no room"), "{status}");
     let ready = cluster.readiness(1).await.expect("the node runs");
     assert_eq!(ready.status, 200, "{ready:?}");
     assert!(
-        ready.body.contains("its log is full; its snapshots fail after"),
+        ready.body.contains("its log is full; its snapshots fail after") && !ready.body.contains("no room"),
         "{ready:?}"
     );
     let metrics = http::get(cluster.http_port(1), "/metrics")
@@ -131,4 +133,25 @@ async fn failing_snapshots_are_reported_until_they_succeed() {
     })
     .await;
     cluster.raftctl(&["health"]).await.expect(0, &[]);
+}
+
+#[test_support::test]
+async fn the_status_port_of_an_archiver_does_not_quote_the_state_machine() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (cluster, _) = start(directory.path()).await;
+    let index = cluster.submit(1, "a").await.expect("an index").index;
+    cluster.wait_until_executed(index).await;
+    let port = cluster.spare_port(0);
+    let to = format!("--to=file://{}/archive", directory.path().display());
+    let listen = format!("--http-listen=127.0.0.1:{port}");
+    let _archiver = cluster.start_raftctl("archiver", &["archive", &to, &listen, "--snapshot-timeout=1s"]);
+    eventually("the problem of the archiver", async || {
+        let status = http::get(port, "/status").await?.body;
+        assert!(!status.contains("no room"), "{status}");
+        status
+            .contains("cannot take a snapshot")
+            .then_some(())
+            .ok_or(status)
+    })
+    .await;
 }

@@ -151,7 +151,6 @@ async fn a_replicator_rejects_another_clusters_node(cluster: &mut TestCluster, f
         member_id: follower.member_id,
         node: follower.node,
         parent: None,
-        protocol_version: 1,
         log_start: None,
     };
     let request = ReplicateLogRequest {
@@ -160,6 +159,9 @@ async fn a_replicator_rejects_another_clusters_node(cluster: &mut TestCluster, f
     let mut client = ReplicatorClient::new(api::channel(cluster.replicator_port(follower.node)));
     // The stream stays open, as a node's does.
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+    let mut requests = tonic::Request::new(requests);
+    let version = env!("CARGO_PKG_VERSION").parse().unwrap();
+    requests.metadata_mut().insert("raftlog-version", version);
     let rejected = async {
         let mut responses = api::call(client.replicate_log(requests)).await?;
         while responses.message().await?.is_some() {}

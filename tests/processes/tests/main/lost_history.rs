@@ -7,11 +7,10 @@ use raftlog_proto::v1::HistoryState;
 
 /// Three members whose nodes have discarded their first operations. A short stall on a busy host does not make one count as unreachable.
 async fn start_compacted() -> TestCluster {
-    let flags = ["--retain-all", "--snapshot-every-operations=10"];
-    let mut options = TestClusterConfig::with_timings("2s..3s", "100ms")
+    let flags = ["--snapshot-every-operations=10"];
+    let options = TestClusterConfig::with_timings("2s..3s", "100ms")
         .of(3)
         .with_node_flags(&flags);
-    options.replicator_flags.push("--retain-all".to_owned());
     let cluster = TestCluster::start(options).await;
     eventually("all nodes to compact their logs", async || {
         for _ in 0..10 {

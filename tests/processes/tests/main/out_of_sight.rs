@@ -1,15 +1,15 @@
 //! raftctl behind a port-forward or a load balancer: the addresses that the members advertise lead nowhere.
 
 use std::fs;
-use std::time::SystemTime;
 
 use processes::binaries;
 use processes::certificates::TestCertificates;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process::{self, FinishedProcess, TestProcess};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
+use rustix::process::Signal;
 use serde_json::Value;
+use tempfile::TempDir;
 use test_support::requirements;
 
 use crate::console;
@@ -23,7 +23,7 @@ rules:
 ";
 
 /// Three nodes that advertise unused ports to clients.
-async fn start(options: TestClusterConfig, release: Option<&ReleasedBinaries>) -> TestCluster {
+async fn start(options: TestClusterConfig) -> TestCluster {
     let mut cluster = TestCluster::prepare(options.of(3).with_node_flags(&["--advertise", "NOWHERE"])).await;
     for number in 1..=3_u16 {
         let node = number.into();
@@ -31,12 +31,6 @@ async fn start(options: TestClusterConfig, release: Option<&ReleasedBinaries>) -
         cluster
             .node(node)
             .change_arguments(|flag| flag.replace("NOWHERE", &nowhere));
-        if let Some(release) = release {
-            cluster.node(node).install_from(&release.path("raft-node"));
-            cluster
-                .replicator(node)
-                .install_from(&release.path("raft-replicator"));
-        }
     }
     cluster.start_all();
     cluster.wait_until_ready().await;
@@ -82,7 +76,7 @@ async fn expect_not_named(caller: &[String], killed: u32) {
 async fn one_follower_shows_all_members_to_a_caller_without_permissions() {
     let directory = tempfile::tempdir().unwrap();
     let certificates = TestCertificates::create(directory.path());
-    let mut cluster = start(secured(&certificates, "5s..6s"), None).await;
+    let mut cluster = start(secured(&certificates)).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
     let caller = at(cluster.port(others[0]));
@@ -109,79 +103,22 @@ async fn one_follower_shows_all_members_to_a_caller_without_permissions() {
     expect_not_named(&caller, leader).await;
 }
 
-fn secured(certificates: &TestCertificates, election_timeout: &str) -> TestClusterConfig {
+fn secured(certificates: &TestCertificates) -> TestClusterConfig {
     certificates.write("access.yaml", RULES);
-    let mut options = TestClusterConfig::with_timings(election_timeout, "100ms");
+    let mut options = TestClusterConfig::with_timings("5s..6s", "100ms");
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.with_node_flags(&["--access", &access])
 }
 
-/// The election timeout is shorter than the default, which callers without permissions rely on.
-async fn released_follower_confirms_its_leader(version: ReleasedVersion) {
-    let release = ReleasedBinaries::unpack(version);
-    let directory = tempfile::tempdir().unwrap();
-    let certificates = TestCertificates::create(directory.path());
-    let mut cluster = start(secured(&certificates, "2000ms..2400ms"), Some(&release)).await;
-    let leader = cluster.leader().await;
-    let anonymous = at(cluster.port(cluster.others(&[leader])[0]));
-    let [writer, reader] = ["writer", "reader"].map(|name| {
-        let _ = certificates.client(name, SystemTime::now());
-        let files = [
-            ("cacert", "peer-ca.crt".to_owned()),
-            ("cert", format!("client-{name}.crt")),
-            ("key", format!("client-{name}.key")),
-        ];
-        let flags = files.map(|(flag, file)| format!("--{flag}={}", certificates.path(&file).display()));
-        [&anonymous[..], &flags].concat()
-    });
-    let check = async |caller: &[String], known: &str| {
-        let report = json(caller, "health").await;
-        let expected = report["healthy"] == true && report["leader"] == leader && report["unchecked"] == 2;
-        assert!(
-            expected && report["notes"].to_string().contains(known),
-            "{report}"
-        );
-    };
-    tokio::join!(
-        check(&writer, "was confirmed"),
-        check(&reader, "was confirmed"),
-        check(&anonymous, "needs the permission"),
-    );
-    raftctl(&reader, "explain").await.expect(0, &["Nothing is wrong"]);
-    let table = raftctl(&writer, "status").await.text();
-    assert!(
-        table.contains("out of sight") && !table.contains("unreachable"),
-        "{table}"
-    );
-    assert_eq!(cluster.status(leader).await.unwrap().last_index, 0);
-
-    cluster.node(leader).kill().await;
-    tokio::join!(
-        expect_not_named(&writer, leader),
-        expect_not_named(&reader, leader),
-        expect_not_named(&anonymous, leader),
-    );
-}
-
-#[test_support::test]
-async fn follower_of_version_0_1_confirms_its_leader() {
-    released_follower_confirms_its_leader(ReleasedVersion::V0_1).await;
-}
-
-#[test_support::test]
-async fn follower_of_version_0_2_confirms_its_leader() {
-    released_follower_confirms_its_leader(ReleasedVersion::V0_2).await;
-}
-
-#[test_support::test]
-async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
+/// Starts a proxy for these nodes at the first spare port, with further directives for its location.
+fn nginx(cluster: &TestCluster, nodes: &[u32], directives: &str) -> (TestProcess, TempDir) {
     let nginx = requirements::binary("nginx");
-    let cluster = start(TestClusterConfig::quick(), None).await;
     let directory = tempfile::tempdir().unwrap();
     let port = cluster.spare_port(0);
-    let servers: String = (1..=3)
-        .map(|node| format!("server {};", cluster.address(node)))
+    let servers: String = nodes
+        .iter()
+        .map(|&node| format!("server {};", cluster.address(node)))
         .collect();
     let configuration = format!(
         "daemon off; master_process off; pid nginx.pid; events {{}}
@@ -189,16 +126,63 @@ async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
             access_log off; client_body_temp_path body; proxy_temp_path proxy;
             fastcgi_temp_path fastcgi; scgi_temp_path scgi; uwsgi_temp_path uwsgi;
             upstream nodes {{ {servers} }}
-            server {{ listen 127.0.0.1:{port} http2; location / {{ grpc_pass grpc://nodes; }} }}
+            server {{ listen 127.0.0.1:{port} http2; location / {{ {directives} grpc_pass grpc://nodes; }} }}
         }}"
     );
     fs::write(directory.path().join("nginx.conf"), configuration).unwrap();
     let prefix = directory.path().to_str().unwrap();
-    let _nginx = TestProcess::spawn(
-        "nginx",
-        &nginx,
-        &["-p", prefix, "-c", "nginx.conf", "-e", "stderr"],
+    let arguments = ["-p", prefix, "-c", "nginx.conf", "-e", "stderr"];
+    (TestProcess::spawn("nginx", &nginx, &arguments), directory)
+}
+
+#[test_support::test]
+async fn follower_confirms_its_leader_behind_a_proxy_that_drops_unknown_metadata() {
+    let check = async |permissions: &str, known: &str| {
+        let directory = tempfile::tempdir().unwrap();
+        let access = directory.path().join("access.yaml");
+        fs::write(&access, format!("anonymous: [{permissions}]")).unwrap();
+        let options = TestClusterConfig::with_timings("5s..6s", "100ms");
+        let mut cluster = start(options.with_node_flags(&["--access", access.to_str().unwrap()])).await;
+        let leader = cluster.leader().await;
+        let directive = format!("grpc_set_header {} '';", raftlog_proto::STATUS_OF_MEMBER);
+        let _nginx = nginx(&cluster, &[leader % 3 + 1], &directive);
+        let caller = at(cluster.spare_port(0));
+        let report = healthy(&caller).await;
+        assert!(report["leader"] == leader && report["unchecked"] == 2, "{report}");
+        assert!(report["notes"].to_string().contains(known), "{report}");
+        assert_eq!(cluster.status(leader).await.unwrap().last_index, 0);
+        cluster.node(leader).kill().await;
+        expect_not_named(&caller, leader).await;
+    };
+    tokio::join!(
+        check("submit", "was confirmed"),
+        check("read", "was confirmed"),
+        check("", "needs the permission"),
     );
+}
+
+/// The follower of a frozen leader has no broken connection to report, and names that leader until its election timeout.
+#[test_support::test]
+async fn frozen_leader_is_not_called_alive_during_a_long_election_timeout() {
+    let directory = tempfile::tempdir().unwrap();
+    let access = directory.path().join("access.yaml");
+    fs::write(&access, "anonymous: []").unwrap();
+    let options = TestClusterConfig::with_timings("7s..8s", "100ms");
+    let mut cluster = start(options.with_node_flags(&["--access", access.to_str().unwrap()])).await;
+    let leader = cluster.leader().await;
+    let directive = format!("grpc_set_header {} '';", raftlog_proto::STATUS_OF_MEMBER);
+    let _nginx = nginx(&cluster, &[leader % 3 + 1], &directive);
+    let caller = at(cluster.spare_port(0));
+    assert_eq!(healthy(&caller).await["leader"], leader);
+    cluster.node(leader).process().signal(Signal::STOP);
+    expect_not_named(&caller, leader).await;
+}
+
+#[test_support::test]
+async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
+    let cluster = start(TestClusterConfig::quick()).await;
+    let port = cluster.spare_port(0);
+    let _nginx = nginx(&cluster, &[1, 2, 3], "");
     let caller = at(port);
     for _ in 0..3 {
         assert_eq!(healthy(&caller).await["ready"], 3);

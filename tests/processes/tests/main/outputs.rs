@@ -57,7 +57,7 @@ impl StateMachineOutputFixture {
         members.run("seats").await;
         for node in 1..=nodes {
             members
-                .expect_metrics(node, &["raftlog_node_feature_level 6"])
+                .expect_metrics(node, &["raftlog_node_feature_level 7"])
                 .await;
         }
         members
@@ -218,7 +218,10 @@ async fn numbers_continue_after_a_restore_a_recovery_and_a_backup_and_version_2_
 
     members.cluster.wait_until_executed(9).await;
     let file = members.directory.path().join("backup").display().to_string();
-    let saved = members.cluster.raftctl(&["snapshot", "save", &file]).await;
+    let saved = members
+        .cluster
+        .raftctl(&["snapshot", "save", "--state-only", &file])
+        .await;
     saved.expect(0, &[]);
     members.restore(&["snapshot", "restore", &file]).await;
     members.hold("D").await;

@@ -213,12 +213,10 @@ async fn a_replicator_with_parked_operations_needs_its_flags() {
     assert_eq!(cause(&cluster, 1, ("a", "bad")).await.as_deref(), Some("dropped"));
 }
 
-#[test_support::test]
-async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
-    let directory = tempfile::tempdir().unwrap();
-    let options =
-        options(3, directory.path(), "every-node").with_node_flags(&["--snapshot-every-bytes", "4MiB"]);
-    let mut cluster = TestCluster::prepare(options).await;
+/// Starts three members that have parked operation 1. The executor of node 3 fails for all later ones.
+async fn start_with_failing_member(options: TestClusterConfig, directory: &Path) -> TestCluster {
+    let mut cluster =
+        TestCluster::prepare(options.with_node_flags(&["--snapshot-every-bytes", "4MiB"])).await;
     cluster
         .replicator(3)
         .change_arguments(|argument| argument.replace("SELF", "3"));
@@ -226,7 +224,32 @@ async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
     cluster.wait_until_ready().await;
     assert_eq!(cause(&cluster, 1, ("a", "bad")).await.as_deref(), Some("parked"));
     wait_until_held(&cluster, 3, &[1]).await;
-    std::fs::write(directory.path().join("down-3"), "").unwrap();
+    std::fs::write(directory.join("down-3"), "").unwrap();
+    cluster
+}
+
+/// Its replicator copies the operations that a snapshot of the leader covers.
+#[test_support::test]
+#[ignore = "long test of a rare fault"]
+async fn with_every_node_a_failing_member_gets_a_snapshot_and_skips_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = options(3, directory.path(), "every-node");
+    let cluster = start_with_failing_member(options, directory.path()).await;
+    eventually("node 3 to get a snapshot", async || {
+        let submitted = cluster.submit(1, "x".repeat(1 << 20)).await;
+        let snapshot_index = cluster.status(3).await.map_or(0, |status| status.snapshot_index);
+        (snapshot_index > 1).then_some(()).ok_or(format!("{submitted:?}"))
+    })
+    .await;
+    wait_until_held(&cluster, 3, &[1]).await;
+    assert_failing_member_catches_up(&cluster, directory.path()).await;
+}
+
+#[test_support::test]
+async fn with_every_node_and_a_cap_a_failing_member_fills_the_log_instead_of_skipping() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = options(3, directory.path(), "every-node").with_cap();
+    let cluster = start_with_failing_member(options, directory.path()).await;
     let data = "x".repeat(1 << 20);
     eventually("node 3 to make the leader refuse", async || {
         let leader = cluster.leader().await;
@@ -245,8 +268,11 @@ async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
     .await;
     assert_eq!(drop_parked(&cluster, 1, 3, 1).await.unwrap(), 1);
     wait_until_held(&cluster, 2, &[1]).await;
+    assert_failing_member_catches_up(&cluster, directory.path()).await;
+}
 
-    std::fs::remove_file(directory.path().join("down-3")).unwrap();
+async fn assert_failing_member_catches_up(cluster: &TestCluster, directory: &Path) {
+    std::fs::remove_file(directory.join("down-3")).unwrap();
     let last = eventually("room in the log", async || {
         cluster
             .submit(1, "good")
@@ -256,7 +282,7 @@ async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
     .await
     .index;
     cluster.wait_until_executed(last).await;
-    let executed = std::fs::read_to_string(directory.path().join("executed-3")).unwrap();
+    let executed = std::fs::read_to_string(directory.join("executed-3")).unwrap();
     assert!(
         executed
             .lines()
@@ -312,7 +338,10 @@ async fn recovery_and_backups_keep_the_parked_operations_of_a_leader() {
     }
     let backup = directory.path().join("backup").display().to_string();
     eventually("a backup with all operations", async || {
-        let saved = cluster.raftctl(&["snapshot", "save", &backup]).await.text();
+        let saved = cluster
+            .raftctl(&["snapshot", "save", "--state-only", &backup])
+            .await
+            .text();
         saved.contains("1 to 3").then_some(()).ok_or(saved)
     })
     .await;
@@ -368,8 +397,9 @@ async fn the_live_page_shows_a_parked_operation_and_its_error() {
 #[test_support::test]
 async fn an_executed_operation_is_not_unknown_while_the_replicator_is_refilled() {
     let directory = tempfile::tempdir().unwrap();
-    let options =
-        options(1, directory.path(), "leader").with_node_flags(&["--snapshot-every-operations", "2"]);
+    let options = options(1, directory.path(), "leader")
+        .with_cap()
+        .with_node_flags(&["--snapshot-every-operations", "2"]);
     let mut cluster = TestCluster::start(options).await;
     assert_eq!(cause(&cluster, 1, ("a", "good")).await, None);
     eventually("the node to compact the operation", async || {

@@ -89,23 +89,12 @@ async fn restart_leader(cluster: &mut TestCluster, wave: u32) {
 
 #[test_support::test]
 async fn each_order_ends_either_paid_or_cancelled_through_kills_of_the_leader() {
-    let mut config = TestClusterConfig::quick()
-        .of(3)
-        .with_node_flags(&["--retain-all"]);
-    config.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    let config = TestClusterConfig::quick().of(3);
     let mut cluster = TestCluster::start(config).await;
     let client = cluster.client(Options {
         timeout: WAIT_TIMEOUT,
         ..Options::default()
     });
-    // A cluster whose replicators were slow to start has a lower level.
-    eventually("the highest feature level", async || {
-        client
-            .raise_feature_level()
-            .await
-            .map_err(|error| error.to_string())
-    })
-    .await;
     let tomorrow = SystemTime::now() + Duration::from_hours(24);
     let mut punctual = DeadlineTestOrder::place(&client, "orders/punctual".to_owned(), tomorrow).await;
 

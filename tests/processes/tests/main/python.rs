@@ -5,8 +5,8 @@ use std::path::Path;
 use processes::binaries;
 use processes::ports::ReservedPorts;
 use processes::process::{self, TestProcess};
-use processes::python::{GrpcioVersion, PythonInterpreter};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::python::PythonInterpreter;
+use processes::released::ReleasedBinaries;
 
 fn demo(ports: &ReservedPorts, flags: &[&str], command: &[String]) -> TestProcess {
     let port = ports.at(1).to_string();
@@ -18,15 +18,7 @@ fn demo(ports: &ReservedPorts, flags: &[&str], command: &[String]) -> TestProces
 
 #[test_support::test]
 async fn the_python_tests_without_a_cluster_pass() {
-    without_a_cluster(&PythonInterpreter::find()).await;
-}
-
-#[test_support::test]
-async fn the_python_tests_without_a_cluster_pass_with_the_newest_grpcio() {
-    without_a_cluster(&PythonInterpreter::with(GrpcioVersion::Newest)).await;
-}
-
-async fn without_a_cluster(python: &PythonInterpreter) {
+    let python = PythonInterpreter::find();
     let directory = binaries::workspace()
         .join("sdk/python/tests")
         .display()
@@ -45,15 +37,7 @@ async fn the_python_tests_with_raftctl_dev_pass() {
 
 #[test_support::test]
 async fn the_python_tests_with_a_cluster_pass() {
-    with_a_cluster(&PythonInterpreter::find()).await;
-}
-
-#[test_support::test]
-async fn the_python_tests_with_a_cluster_pass_with_the_newest_grpcio() {
-    with_a_cluster(&PythonInterpreter::with(GrpcioVersion::Newest)).await;
-}
-
-async fn with_a_cluster(python: &PythonInterpreter) {
+    let python = PythonInterpreter::find();
     let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let mut demo = demo(
         &ports,
@@ -102,27 +86,22 @@ async fn run_tests(python: &PythonInterpreter, script: &str, ports: &ReservedPor
 
 #[test_support::test]
 async fn the_python_clients_work_in_forks_loops_and_frameworks() {
-    let pythons = [GrpcioVersion::Oldest, GrpcioVersion::Newest].map(PythonInterpreter::with);
+    let python = PythonInterpreter::find();
     let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let _demo = one_member(binaries::path("raftctl"), &ports).await;
     let metrics = format!("http://127.0.0.1:{}/metrics", ports.at(1) + 3_000);
-    for python in &pythons {
-        for class in ["ScriptTests", "FrameworkTests"] {
-            run_tests(python, "with_settings.py", &ports, &[&metrics, class]).await;
-        }
+    for class in ["ScriptTests", "FrameworkTests"] {
+        run_tests(&python, "with_settings.py", &ports, &[&metrics, class]).await;
     }
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn the_python_clients_work_on_slow_networks() {
-    let pythons = [GrpcioVersion::Oldest, GrpcioVersion::Newest].map(PythonInterpreter::with);
+    let python = PythonInterpreter::find();
     let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let _demo = one_member(binaries::path("raftctl"), &ports).await;
-    let runs = pythons
-        .iter()
-        .map(|python| run_tests(python, "with_slow_network.py", &ports, &[]));
-    futures::future::join_all(runs).await;
+    run_tests(&python, "with_slow_network.py", &ports, &[]).await;
 }
 
 #[test_support::test]
@@ -131,8 +110,8 @@ async fn a_python_watch_resumes_exactly_after_each_operation() {
 }
 
 #[test_support::test]
-async fn a_python_watch_resumes_exactly_with_version_0_2() {
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+async fn a_python_watch_resumes_exactly_with_the_last_release() {
+    let released = ReleasedBinaries::unpack();
     resumes_exactly(&released.path("raftctl")).await;
 }
 

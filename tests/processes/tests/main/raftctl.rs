@@ -511,6 +511,25 @@ async fn the_test_client_submits_to_all_nodes_in_turn() {
 }
 
 #[test_support::test]
+async fn bench_appends_nothing_to_a_cluster_in_use_without_force() {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let bench = ["bench", "--duration=1s", "--warm-up=1ms"];
+    for (command, sign) in [
+        (&["submit", "real"][..], "operation 1 "),
+        (
+            &["consumer", "add", "mailer", "--prefix=users/", "--start=first"],
+            "consumer mailer",
+        ),
+    ] {
+        cluster.raftctl(command).await.expect(0, &[]);
+        cluster.raftctl(&bench).await.expect(3, &[sign, "--force"]);
+    }
+    assert_eq!(cluster.status(1).await.unwrap().last_index, 1);
+    let forced = cluster.raftctl(&[&bench[..], &["--force"]].concat()).await;
+    forced.expect(0, &["p50"]);
+}
+
+#[test_support::test]
 async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
     let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     let runs = [&[][..], &["--stream"], &["--shared"]].map(async |more| {

@@ -6,7 +6,6 @@ use std::time::SystemTime;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::process::FinishedProcess;
-use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
 use processes::wait::eventually;
 use raftlog_client::consumer::{AcknowledgeRequest, Acknowledgement, LeaseAction, PullRequest};
 use raftlog_client::{Append, NewOperation};
@@ -335,14 +334,20 @@ async fn a_subject_is_explained_from_its_failure_through_a_pause_to_its_redelive
 
     says("consumer redeliver c --subject orders/42 --from 2", &["again"]).await;
     assert_eq!(worker.consume(1).await, [2]);
+
+    consumer.http.append("orders/43", "placed").await;
+    let last = worker.consume(1).await[0];
+    for (subject, from) in [("orders/4", 1), ("orders/42", last)] {
+        let line = format!("consumer redeliver c --subject {subject} --from {from}");
+        raftctl(&cluster, &line).await.expect(3, &["has no operation"]);
+    }
 }
 
 #[test_support::test]
 async fn scheduled_operations_are_shown_and_are_no_problem() {
-    let mut options = TestClusterConfig::quick()
+    let options = TestClusterConfig::quick()
         .of(1)
-        .with_node_flags(&["--retain-all", "--allow-erasure"]);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+        .with_node_flags(&["--allow-erasure"]);
     let cluster = TestCluster::start(options).await;
     let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
     let says = async |line: &str, words: &[&str]| {
@@ -371,53 +376,6 @@ async fn scheduled_operations_are_shown_and_are_no_problem() {
         .wait_for(json!({"delay": "1ms", "scheduled": 0, "pending": 0}))
         .await;
     stop(&mut worker).await;
-}
-
-#[test_support::test]
-async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
-    cluster.node(1).install_from(&release.path("raft-node"));
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
-    cluster.start_all();
-    cluster.wait_for_level(1, 4).await;
-    let add = "consumer add c --start first --lease-timeout 1h --attempt-timeout 1m";
-    raftctl(&cluster, add)
-        .await
-        .expect(3, &["not taken attempt_timeout"]);
-    for line in ["consumer add c --delay 7d", "deliver c --delay 7d -- true"] {
-        raftctl(&cluster, line)
-            .await
-            .expect(3, &["not taken delay", "start no worker"]);
-    }
-    let report = json(&cluster, "explain --subject a --timeout 30s").await;
-    assert!(
-        report["consumers"].is_null() && report["notes"].to_string().contains("upgrade all members"),
-        "{report}"
-    );
-    let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
-    consumer.http.append("a", "x").await;
-    consumer.lease("").await;
-    raftctl(&cluster, "consumer queues c --failing")
-        .await
-        .expect(0, &["No queue is failing"]);
-    for line in ["consumer drop c 1 --force", "consumer retry c --all --force"] {
-        raftctl(&cluster, line).await.expect(3, &["has no --force"]);
-    }
-
-    upgrade_at_once(&mut cluster).await;
-    consumer.wait_for(json!({"attempt_timeout": null})).await;
-    let rejection = consumer.request("PUT", json!({"attempt_timeout": "1m"})).await;
-    rejection.problem(503, "FEATURE_UNAVAILABLE");
-    consumer
-        .request("PUT", json!({"attempt_timeout": "0s"}))
-        .await
-        .json(200);
-    raftctl(&cluster, "feature-level raise").await.expect(0, &[]);
-    raftctl(&cluster, add).await.expect(0, &[]);
-    consumer.wait_for(json!({"attempt_timeout": "1m"})).await;
 }
 
 #[test_support::test]

@@ -86,10 +86,10 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
     let explained = object(&cluster, "explain 1").await;
     assert_eq!(explained["operation"]["time"], first["time"]);
     assert_eq!(object(&cluster, "verify").await["equal"], true);
-    assert_eq!(words(&cluster, "feature-level -o raw").await, "6");
+    assert_eq!(words(&cluster, "feature-level -o raw").await, "7");
     run(&cluster, "feature-level raise", "")
         .await
-        .expect(0, &["already 6"]);
+        .expect(0, &["already 7"]);
 
     // The address of a node stands for that of its replicator.
     let node = cluster.address(1).to_string();
@@ -98,41 +98,37 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
     assert_eq!(read.expect(0, &[]).text(), "c\n");
 
     let warns =
-        |line: &str| line.contains("condition on") && line.contains("o/") && line.contains("no prefix");
+        |line: &str| line.contains("condition on") && line.contains("o/*") && line.contains("no prefix");
     let leader = cluster.leader().await;
-    let on_prefix = run(&cluster, "submit --subject o/ --unchanged-since 0 x", "").await;
+    let on_prefix = run(&cluster, "submit --subject o/* --unchanged-since 0 x", "").await;
     assert!(on_prefix.expect(0, &[]).stderr.iter().any(|line| warns(line)));
     let log = cluster.node(leader).process();
     let first = log.wait_for_line_after(0, "the warning", warns).await;
-    assert!(first.contains("\"o/\""), "{first}");
+    assert!(first.contains("\"o/*\""), "{first}");
 }
 
 #[test_support::test]
 async fn raftctl_reports_the_history_and_members_that_differ_in_keeping_it() {
-    let mut options = TestClusterConfig::quick()
-        .of(1)
-        .with_node_flags(&["--retain-all"]);
-    options.replicator_flags.push("--retain-all".to_owned());
-    let mut cluster = TestCluster::start(options).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(2)).await;
     words(&cluster, "submit a").await;
     cluster.wait_until_executed(1).await;
     for command in ["status", "health", "explain"] {
-        run(&cluster, command, "")
-            .await
-            .expect(0, &["is complete from index 1 on node 1; --retain-all keeps it"]);
+        run(&cluster, command, "").await.expect(
+            0,
+            &["is complete from index 1 on nodes 1 and 2; nothing is dropped"],
+        );
     }
-    // A replicator would keep its promise despite other flags, so the node is the one to differ.
-    cluster.node(1).terminate().await;
-    cluster
-        .node(1)
-        .change_arguments(|argument| argument.replace("--retain-all", "--retain-all=false"));
-    cluster.node(1).start();
+    cluster.replicator(2).terminate().await;
+    cluster.replicator(2).add_argument("--retain-all=false");
+    cluster.replicator(2).start();
     eventually("the difference to be found", async || {
         let problems = run(&cluster, "explain -o raw", "").await.text();
-        (problems == "retention-differs\n").then_some(()).ok_or(problems)
+        let health = run(&cluster, "health", "").await.text();
+        let is_found = problems == "retention-differs\n" && health.contains("but not on node 2 and");
+        is_found.then_some(()).ok_or(problems + &health)
     })
     .await;
     run(&cluster, "health", "")
         .await
-        .expect(0, &["on the replicator of node 1, but not on node 1"]);
+        .expect(0, &["on the replicator of node 1, but not on node 2"]);
 }

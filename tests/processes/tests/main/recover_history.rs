@@ -1,9 +1,9 @@
-//! Recovery of an event store whose nodes have left the history to their replicators.
+//! Recovery of a cluster whose nodes have left the history to their replicators.
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use processes::cluster::TestCluster;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::history::ObservedReplicatorOperation;
 use processes::process::FinishedProcess;
 use processes::volume::{self, TestVolume};
@@ -11,7 +11,7 @@ use processes::wait::eventually;
 use serde_json::Value;
 
 use crate::recover::{copy, recover};
-use crate::sealed_history::{chunks, event_store, fill};
+use crate::sealed_history::{chunks, fill, on_volumes};
 
 /// A cluster whose replicators have a chunk, and whose nodes have compacted their logs.
 struct HistoryRecoveryFixture {
@@ -22,8 +22,12 @@ struct HistoryRecoveryFixture {
 
 impl HistoryRecoveryFixture {
     async fn stopped(members: u32) -> Self {
+        Self::stopped_with(members, |options| options).await
+    }
+
+    async fn stopped_with(members: u32, configure: fn(TestClusterConfig) -> TestClusterConfig) -> Self {
         let volumes = TestVolume::mount_each(members, 64);
-        let mut cluster = TestCluster::start(event_store(&volumes)).await;
+        let mut cluster = TestCluster::start(configure(on_volumes(&volumes))).await;
         fill(&cluster, 3).await;
         for node in cluster.numbers() {
             eventually("a chunk and a compacted log", async || {
@@ -225,7 +229,7 @@ async fn accepted_gap_lets_the_history_begin_with_the_log() {
 
 #[test_support::test]
 async fn replicator_announces_the_end_of_retain_all_only_when_its_promise_ends() {
-    let mut store = HistoryRecoveryFixture::stopped(1).await;
+    let mut store = HistoryRecoveryFixture::stopped_with(1, TestClusterConfig::with_retain_all).await;
     let end = |argument: &str| argument.replace("--retain-all", "--retain-all=false");
     let count = |cluster: &mut TestCluster, words: &str| {
         let lines = cluster.replicator(1).process().stdout();

@@ -4,10 +4,16 @@ use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process::{self, FinishedProcess};
 
-/// Starts a cluster with frequent snapshots, so that nodes soon drop their first entries.
+/// Starts a cluster with a cap and frequent snapshots, so that nodes soon drop their first entries.
 async fn start() -> TestCluster {
     let flags = ["--snapshot-every-operations", "200"];
-    TestCluster::start(TestClusterConfig::quick().of(3).with_node_flags(&flags)).await
+    TestCluster::start(
+        TestClusterConfig::quick()
+            .of(3)
+            .with_cap()
+            .with_node_flags(&flags),
+    )
+    .await
 }
 
 async fn submit(cluster: &TestCluster, numbers: std::ops::RangeInclusive<u64>) {

@@ -2,12 +2,14 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{api, binaries, events};
 use raftlog_proto::v1::WatchRequest;
 use serde_json::Value;
+
+use crate::http_api::client::{EVENTS, TestHttpClient};
 
 #[test_support::test]
 async fn each_operation_of_a_watch_has_a_token() {
@@ -28,23 +30,68 @@ async fn each_operation_of_a_watch_has_a_token() {
             .await
             .unwrap();
         let message = watch.get_mut().message().await.unwrap().unwrap();
-        assert_eq!(&message.operations[0].resume_token, expected);
+        // A filter adds to the token.
+        assert_eq!(message.operations[0].resume_token[..expected.len()], **expected);
     }
     let read = events::log(cluster.replicator_address(1)).await;
     assert!(read.iter().all(|operation| operation.resume_token.is_empty()));
 }
 
+/// In each interface, a token continues with a narrower filter, and not with a wider one. A watch reports the operations that it passes.
 #[test_support::test]
-async fn the_client_makes_the_tokens_that_version_0_2_does_not_send() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
-    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
-    cluster.node(1).install_from(&release.path("raft-node"));
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-    check_printed_tokens(&cluster).await;
+async fn a_token_belongs_to_its_filter_and_moves_with_other_operations() {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let append = async |subjects: &[&str]| {
+        let operations: Vec<_> = subjects.iter().map(|subject| (*subject, *subject)).collect();
+        let request = events::request([events::submission(&operations, &[])]);
+        events::append(cluster.address(1), request).await.unwrap();
+    };
+    append(&["b/1", "a/1"]).await;
+    let file = format!("--resume-file={}", cluster.directory().join("cursor").display());
+    let watch = async |filter: &[&str]| {
+        cluster
+            .raftctl(&[&["watch", "-o=raw", &file], filter].concat())
+            .await
+    };
+    assert_eq!(watch(&["--prefix=a/"]).await.expect(0, &[]).text(), "a/1\n");
+    append(&["a/1", "a/2"]).await;
+    for wider in [&["--prefix=a/", "--prefix=b/"][..], &[]] {
+        watch(wider)
+            .await
+            .expect(1, &["another filter", "--from 3", "remove the file"]);
+    }
+    assert_eq!(watch(&["--subject=a/2"]).await.expect(0, &[]).text(), "a/2\n");
+
+    let http = TestHttpClient::at(cluster.address(1));
+    // The first stream has a watch of its own, and the others share one.
+    let mut streams = Vec::new();
+    for parameters in ["prefix=a/&prefix=c/", "prefix=a/", "prefix=a/"] {
+        let mut stream = http.events(&format!("{parameters}&from=4"), None).await;
+        let (id, _) = stream.operation().await;
+        let wider = http
+            .request(
+                "GET /v1/operations?prefix=a",
+                &[EVENTS, ("last-event-id", &id)],
+                "",
+            )
+            .await;
+        wider.problem(400, "INVALID_REQUEST");
+        streams.push(stream);
+    }
+    // Without reports of progress, each round would take the 5 seconds until a keep-alive message.
+    let began = Instant::now();
+    for (subjects, last) in [
+        (&["b/1"][..], 5_u64),
+        (&["b/1"], 6),
+        (&["a/1", "b/1"], 8),
+        (&["a/1", "b/1"], 10),
+    ] {
+        append(subjects).await;
+        for stream in &mut streams {
+            while !stream.message().await.contains(&format!("{last:016x}")) {}
+        }
+    }
+    assert!(began.elapsed() < Duration::from_secs(9), "{:?}", began.elapsed());
 }
 
 /// Appends two submissions, and returns the tokens of their operations.

@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use processes::api;
 use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
 use processes::http;
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::ReleasedBinaries;
 use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 
-/// Without the flag, each of these members would start from a snapshot.
+/// Without the flag, the executor of each new member would start from a snapshot.
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn history_survives_the_replacement_of_every_member() {
-    let flags = ["--retain-all", "--snapshot-every-operations", "100"];
-    let mut options = TestClusterConfig::quick().of(3).with_node_flags(&flags);
-    options.replicator_flags.push("--retain-all".to_owned());
+    let flags = ["--snapshot-every-operations", "100"];
+    let options = TestClusterConfig::quick()
+        .of(3)
+        .with_retain_all()
+        .with_node_flags(&flags);
     let mut cluster = TestCluster::start(options).await;
     let load = cluster.load("history", 4, 5);
     cluster
@@ -68,8 +70,8 @@ const FLAG: &str = "--retain-all";
 /// A placeholder for the flag in the arguments, which changes nothing.
 const NO_FLAG: &str = "--log-format=plain";
 
-/// A cluster of one that keeps everything, and takes a snapshot every 10 operations.
-fn event_store(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
+/// A cluster of one with the flag, which takes a snapshot every 10 operations.
+fn with_flag(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
     let flags = [FLAG, "--snapshot-every-operations", "10"];
     let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
     options.replicator_flags.push(FLAG.to_owned());
@@ -99,6 +101,12 @@ async fn settings(cluster: &TestCluster) -> (bool, bool) {
     )
 }
 
+/// Whether the directories of the node and its replicator remember the flag.
+fn files(cluster: &mut TestCluster) -> (bool, bool) {
+    let has_file = |program: &RestartableProcess| program.directory().join("retain-all").exists();
+    (has_file(cluster.node(1)), has_file(cluster.replicator(1)))
+}
+
 /// Submits until the node has taken three more snapshots, and returns the first index of its log.
 async fn first_index_after_snapshots(cluster: &TestCluster) -> u64 {
     let before = cluster.status(1).await.expect("it runs").commit_index;
@@ -120,17 +128,11 @@ async fn first_index_after_snapshots(cluster: &TestCluster) -> u64 {
 
 #[test_support::test]
 async fn flag_is_remembered_until_it_is_set_to_false() {
-    let mut cluster = TestCluster::start(event_store(&BTreeMap::new())).await;
+    let mut cluster = TestCluster::start(with_flag(&BTreeMap::new())).await;
     restart(&mut cluster, |program, _| replace_flag(program, FLAG, NO_FLAG)).await;
     assert_eq!(settings(&cluster).await, (true, true));
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
-    let warns = |program: &mut RestartableProcess| {
-        let lines = program.process().stdout();
-        lines
-            .iter()
-            .any(|line| line.contains("although --retain-all is missing"))
-    };
-    assert!(warns(cluster.node(1)) && warns(cluster.replicator(1)));
+    assert_eq!(files(&mut cluster), (true, true));
 
     // The operator turns `--retain-all` off by environment variables.
     let variables = ["env", "RAFT_RETAIN_ALL=false", "REPLICATOR_RETAIN_ALL=false"];
@@ -139,12 +141,17 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
     })
     .await;
     assert_eq!(settings(&cluster).await, (false, false));
-    restart(&mut cluster, |program, _| program.launch_with(Vec::new())).await;
-    assert_eq!(settings(&cluster).await, (false, false));
+    assert_eq!(files(&mut cluster), (false, false));
     assert!(first_index_after_snapshots(&cluster).await > 1);
+
+    // Without any flag, the member keeps its history again, but only the flag writes the files.
+    restart(&mut cluster, |program, _| program.launch_with(Vec::new())).await;
+    assert_eq!(settings(&cluster).await, (true, true));
+    assert_eq!(files(&mut cluster), (false, false));
 
     restart(&mut cluster, |program, _| replace_flag(program, NO_FLAG, FLAG)).await;
     assert_eq!(settings(&cluster).await, (true, true));
+    assert_eq!(files(&mut cluster), (true, true));
     restart(&mut cluster, |program, _| {
         replace_flag(program, FLAG, "--retain-all=false");
     })
@@ -154,10 +161,10 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
 
 /// The directories remember the flag, and the logs have continued in their reserves.
 #[test_support::test]
-async fn version_0_2_opens_the_directories_and_leaves_the_flag_remembered() {
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+async fn the_last_release_opens_the_directories_and_leaves_the_flag_remembered() {
+    let released = ReleasedBinaries::unpack();
     let volumes = TestVolume::mount_each(1, 64);
-    let mut cluster = released.start_upgraded(event_store(&volumes)).await;
+    let mut cluster = released.start_upgraded(with_flag(&volumes)).await;
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
     volumes[&1].fill(0);
     let long = cluster.submit(1, vec![b'.'; 1 << 20]).await;

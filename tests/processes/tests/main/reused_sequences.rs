@@ -30,7 +30,8 @@ async fn submit_all(port: u16, name: &str) -> SubmitManyResponse {
 #[test_support::test]
 async fn compacted_operations_are_compared_as_far_as_the_replicator_has_them() {
     let flags = ["--snapshot-every-operations", "10"];
-    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&flags)).await;
+    let options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+    let mut cluster = TestCluster::start(options.with_cap()).await;
     let port = cluster.port(1);
     let first = submit_all(port, "sale").await;
     eventually("the node to compact the operations", async || {

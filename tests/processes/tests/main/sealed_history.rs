@@ -1,4 +1,4 @@
-//! Event stores whose replicators have the only copy of the history. Small volumes give them short segments, and so early chunks.
+//! Clusters whose replicators have the only copy of the history. Small volumes give them short segments, and so early chunks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::orders::SampleOrderEvent;
-use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
+use processes::released::{ReleasedBinaries, install_current};
 use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use processes::{api, events, seed};
@@ -20,12 +20,11 @@ const VOLUME_MEBIBYTES: u32 = 64;
 /// An operation has this many orders, so that few operations fill a segment.
 const ORDERS_PER_OPERATION: u64 = 30;
 
-pub(crate) fn event_store(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
+pub(crate) fn on_volumes(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
     let members = u32::try_from(volumes.len()).expect("a few");
     let mut options = TestClusterConfig::quick()
         .of(members)
-        .with_node_flags(&["--retain-all", "--snapshot-every-operations=100"]);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+        .with_node_flags(&["--snapshot-every-operations=100"]);
     options.volumes = volume::directories(volumes);
     options
 }
@@ -132,33 +131,15 @@ fn first_segment(directory: &Path) -> PathBuf {
     directory.join(format!("log-{sequence:016x}"))
 }
 
-async fn start_released(cluster: &mut TestCluster, released: &ReleasedBinaries) {
-    for node in cluster.numbers() {
-        cluster.node(node).install_from(&released.path("raft-node"));
-        cluster
-            .replicator(node)
-            .install_from(&released.path("raft-replicator"));
-    }
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-}
-
-async fn migrate(version: ReleasedVersion, members: u32) {
+/// The upgrade raises the feature level of a store without chunks, so its history moves.
+async fn migrate(members: u32) {
     let (seed, mut random) = seed::announce("sealed_history");
-    let released = ReleasedBinaries::unpack(version);
+    let released = ReleasedBinaries::unpack();
     let volumes = TestVolume::mount_each(members, VOLUME_MEBIBYTES);
-    let mut options = event_store(&volumes);
-    // Version 0.2.0 has only the default executor.
-    options.replicator_flags.truncate(1);
-    let mut cluster = released.start_upgraded(options).await;
-    fill(&cluster, 3).await;
-
-    // Until the feature level is raised, a rollback works.
-    cluster.kill_all().await;
-    start_released(&mut cluster, &released).await;
-    fill(&cluster, 17).await;
+    let mut cluster = released.start_at_level_4(on_volumes(&volumes)).await;
+    fill(&cluster, 20).await;
     let before = history(&cluster, 1).await;
-    upgrade_at_once(&mut cluster).await;
+    cluster.kill_all().await;
     for volume in volumes.values() {
         let tenth = volume.path().join("tenth");
         fs::write(&tenth, vec![1; ((VOLUME_MEBIBYTES as usize) << 20) / 10]).expect("a tenth is free");
@@ -167,19 +148,12 @@ async fn migrate(version: ReleasedVersion, members: u32) {
     }
     assert!(chunks(&mut cluster, 1).is_empty());
 
+    for member in cluster.numbers() {
+        install_current(&mut cluster, member);
+    }
+    cluster.start_all();
     let load = cluster.load("migration", 2, seed);
-    // The leader rejects the command while a follower is unresponsive, as it can be on a busy host.
-    let raised = eventually("all followers to answer the leader", async || {
-        let raised = cluster.raftctl(&["feature-level", "raise"]).await;
-        let told = raised.stderr.join(" ");
-        if told.contains("does not answer the leader") {
-            Err(told)
-        } else {
-            Ok(raised)
-        }
-    })
-    .await;
-    raised.expect(0, &[]);
+    load.wait_for_acknowledgements(1).await;
     for _ in 0..4 {
         let node = random.random_range(1..=members);
         let victim = if random.random() {
@@ -202,34 +176,24 @@ async fn migrate(version: ReleasedVersion, members: u32) {
     }
     let logs = cluster.settled_logs(&cluster.numbers()).await;
     assert_eq!(processes::history::check(&acknowledged, &logs), Ok(()));
-
-    // The released replicator rejects the chunks, instead of taking them for dropped history.
-    let replicator = cluster.replicator(1);
-    replicator.kill().await;
-    replicator.install_from(&released.path("raft-replicator"));
-    replicator.start();
-    assert_eq!(replicator.process().wait().await.code(), Some(1));
-    replicator.install("raft-replicator");
-    replicator.start();
-    assert!(history(&cluster, 1).await.starts_with(&before));
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
-async fn a_store_of_version_0_2_migrates_with_kills_on_a_nearly_full_volume() {
-    migrate(ReleasedVersion::V0_2, 1).await;
+async fn a_single_member_of_level_4_migrates_with_kills_on_a_nearly_full_volume() {
+    migrate(1).await;
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
-async fn a_store_of_version_0_3_migrates_with_kills_on_nearly_full_volumes() {
-    migrate(ReleasedVersion::V0_3, 3).await;
+async fn three_members_of_level_4_migrate_with_kills_on_nearly_full_volumes() {
+    migrate(3).await;
 }
 
 #[test_support::test]
 async fn a_copy_takes_each_chunk_from_a_member_that_has_it_intact() {
     let volumes = TestVolume::mount_each(3, VOLUME_MEBIBYTES);
-    let mut cluster = TestCluster::start(event_store(&volumes)).await;
+    let mut cluster = TestCluster::start(on_volumes(&volumes)).await;
     fill(&cluster, 10).await;
     let before = history(&cluster, 3).await;
     for (node, damaged) in [(1, 0), (2, 2)] {
@@ -265,7 +229,7 @@ async fn a_copy_takes_each_chunk_from_a_member_that_has_it_intact() {
 #[test_support::test]
 async fn a_volume_holds_more_than_its_size_and_stays_readable_when_it_is_full() {
     let volumes = TestVolume::mount_each(1, VOLUME_MEBIBYTES);
-    let mut cluster = TestCluster::start(event_store(&volumes)).await;
+    let mut cluster = TestCluster::start(on_volumes(&volumes)).await;
     fill(&cluster, VOLUME_MEBIBYTES.into()).await;
 
     volumes[&1].fill(0);

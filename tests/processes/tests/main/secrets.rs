@@ -54,7 +54,7 @@ async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
     let key = fs::read_to_string(certificates.path("peer.key")).expect("the key");
     let mut options = TestClusterConfig::quick()
         .of(1)
-        .with_node_flags(&["--tls-peers", "require"]);
+        .with_node_flags(&["--tls-clients", "off"]);
     options.node_flags.extend(certificates.flags());
     let mut cluster = TestCluster::start(options).await;
 

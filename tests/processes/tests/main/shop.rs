@@ -7,7 +7,7 @@ use processes::binaries;
 use processes::permit::TestClusterPermit;
 use processes::ports::ReservedPorts;
 use processes::process::TestProcess;
-use processes::python::{GrpcioVersion, PythonInterpreter, expect_tests_to_pass};
+use processes::python::{PythonInterpreter, expect_tests_to_pass};
 use processes::wait::eventually_within;
 use test_support::requirements;
 
@@ -19,9 +19,6 @@ const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
 #[test_support::test]
 async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let python = PythonInterpreter::find();
-    if !python.succeeds("import psycopg") {
-        requirements::skip("Python cannot import psycopg: install python3-psycopg");
-    }
     let Some(postgres) = requirements::find_postgres() else {
         requirements::skip("/usr/lib/postgresql has no server: install postgresql");
     };
@@ -53,7 +50,7 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
 
 #[test_support::test]
 async fn recurring_jobs_outlast_repeated_deliveries_and_daylight_saving_time() {
-    let python = PythonInterpreter::with(GrpcioVersion::Newest);
+    let python = PythonInterpreter::find();
     let mut command = vec![format!("RAFTCTL={}", binaries::path("raftctl").display())];
     command.extend(python.command("sdk/examples/shop/test_recurring.py"));
     expect_tests_to_pass(&command).await;

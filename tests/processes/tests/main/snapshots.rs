@@ -5,12 +5,13 @@ use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 
-/// Under load, a node that lost its disk returns as a new member. It gets a snapshot for the entries that the other
+/// Under load and with a cap, a node that lost its disk returns as a new member. It gets a snapshot for the entries that the other
 /// logs no longer contain, and so does its replicator.
 #[test_support::test]
 async fn a_replaced_member_starts_from_a_snapshot() {
     let flags = ["--snapshot-every-operations", "100"];
-    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3).with_node_flags(&flags)).await;
+    let options = TestClusterConfig::quick().of(3).with_node_flags(&flags);
+    let mut cluster = TestCluster::start(options.with_cap()).await;
     let load = cluster.load("snapshots", 4, 5);
     cluster
         .wait_for_all("all logs to begin after a snapshot", |status| {

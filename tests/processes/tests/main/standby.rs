@@ -60,10 +60,7 @@ async fn a_distant_learner_becomes_a_cluster_with_all_that_has_reached_it() {
 
 /// Starts a voter and a learner, which know each other only by the addresses of the link.
 async fn start_sites() -> TestCluster {
-    let mut options = TestClusterConfig::with_default_timings()
-        .of(2)
-        .with_node_flags(&["--retain-all"]);
-    options.replicator_flags.push("--retain-all".into());
+    let options = TestClusterConfig::with_default_timings().of(2);
     let mut cluster = TestCluster::prepare(options).await;
     let (main, _) = NetworkThrottleSettings::delayed(DELAY)
         .to(cluster.address(MAIN))

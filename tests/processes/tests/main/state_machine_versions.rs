@@ -123,7 +123,7 @@ impl StateMachineUpgradeFixture {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("snapshot");
         self.cluster
-            .raftctl(&["snapshot", "save", file.to_str().unwrap()])
+            .raftctl(&["snapshot", "save", "--state-only", file.to_str().unwrap()])
             .await
             .expect(0, &[]);
     }
@@ -240,7 +240,9 @@ async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_ove
 
 #[test_support::test]
 async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it() {
-    let mut members = StateMachineUpgradeFixture::start(1).await;
+    // Without a cap, the second program would replay the history instead of reading the snapshot.
+    let options = TestClusterConfig::quick().of(1).with_cap();
+    let mut members = StateMachineUpgradeFixture::start_with(options).await;
     members.add_member::<RenamedFieldStateMachine<false>>().await;
     members.wait_for_health("dropped stored values of balance").await;
     members
@@ -262,7 +264,13 @@ async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it()
     );
     let file = members.directory.path().join("backup");
     let endpoints = format!("--endpoints={},{}", endpoints[0], endpoints[1]);
-    let arguments = [&endpoints, "snapshot", "save", file.to_str().unwrap()];
+    let arguments = [
+        &endpoints,
+        "snapshot",
+        "save",
+        "--state-only",
+        file.to_str().unwrap(),
+    ];
     processes::process::run(processes::binaries::path("raftctl"), &arguments, &[])
         .await
         .expect(0, &[]);
@@ -276,6 +284,7 @@ async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it()
 async fn version_that_drops_values_on_all_running_members_keeps_working() {
     let options = TestClusterConfig::quick()
         .of(3)
+        .with_cap()
         .with_node_flags(&["--snapshot-every-operations=2"]);
     let mut members = StateMachineUpgradeFixture::start_with(options).await;
     members.cluster.node(3).kill().await;

@@ -109,7 +109,7 @@ async fn a_pod_without_data_is_restored_from_a_snapshot() {
     stores
         .cluster
         .wait_for(1, "node 1 to drop its first operations", |status| {
-            status.first_index > 1
+            processes::api::node_first_index(status) > 1
         })
         .await;
     // The store alone, then the store with its replicator.

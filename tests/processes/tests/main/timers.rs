@@ -9,7 +9,7 @@ use processes::python::PythonInterpreter;
 use processes::wait::{eventually, holds_for};
 use processes::{binaries, events, go};
 use raftlog_client::{Client, Options as ClientOptions, Session, WaitFor};
-use raftlog_proto::v1::AppendSubmission;
+use raftlog_proto::v1::{AppendSubmission, ReadRequest};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, InMemory, Listen, QueryError, State, Timers, serve_until};
@@ -36,6 +36,7 @@ impl TimerClusterFixture {
         let url = format!("unix://{}/{{node}}", sockets.path().display());
         let mut options = TestClusterConfig::quick()
             .of(3)
+            .with_cap()
             .with_node_flags(&["--snapshot-every-operations", "10"]);
         let flags = ["--executor", "state-machine", "--state-machine", &url];
         options.replicator_flags.extend(flags.map(str::to_owned));
@@ -43,11 +44,6 @@ impl TimerClusterFixture {
         prepare(&mut cluster);
         cluster.start_all();
         cluster.wait_until_ready().await;
-        for node in NODES {
-            cluster
-                .wait_for(node, "feature level 4", |status| status.feature_level >= 4)
-                .await;
-        }
         let client = cluster.client(ClientOptions::default());
         let session = client.session("timers", 1).unwrap();
         Self {
@@ -519,5 +515,13 @@ async fn members_that_run_the_example_in_three_languages_stay_equal_and_read_eac
             is_there.then_some(()).ok_or(format!("{found:?}"))
         })
         .await;
+        let request = ReadRequest {
+            from_index: from,
+            subjects: vec![format!("expired/last-{node}")],
+            ..ReadRequest::default()
+        };
+        let mut log = processes::api::operation_log(members.cluster.replicator_address(node));
+        let (found, _) = events::read(&mut log, request).await.unwrap();
+        assert!(found[0].derived_id.ends_with("-emitted"), "{found:?}");
     }
 }

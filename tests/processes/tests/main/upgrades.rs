@@ -2,19 +2,16 @@
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 
+use crate::upgrade_from_release::raise_by_command;
+
 const EARLIER: &str = "raft-node";
 const LATER: &str = "raft-node-later";
 
-/// A cluster is upgraded node by node under load, with a downgrade in between. The feature level is raised after the
-/// last upgrade, and no acknowledged operation is lost. From then on, the earlier version is rejected.
+/// A cluster is upgraded node by node under load, with a downgrade in between. A command raises the feature level after
+/// the last upgrade, and no acknowledged operation is lost. From then on, the earlier version is rejected.
 #[test_support::test]
 async fn a_cluster_is_upgraded_node_by_node_under_load() {
-    let mut cluster = TestCluster::start(
-        TestClusterConfig::quick()
-            .of(3)
-            .with_node_flags(&["--feature-level-delay", "0"]),
-    )
-    .await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("upgrades", 8, 5);
     load.wait_for_acknowledgements(100).await;
     let last = cluster.leader().await;
@@ -26,30 +23,31 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
         load.wait_for_acknowledgements(100).await;
         assert_eq!(
             levels(&cluster).await,
-            [6, 6, 6],
+            [7, 7, 7],
             "node {last} does not support more"
         );
     }
     install(&mut cluster, last, LATER).await;
+    raise_by_command(&cluster, 7).await;
     for node in 1..=3 {
-        cluster.wait_for_level(node, 7).await;
+        cluster.wait_for_level(node, 8).await;
     }
     load.wait_for_acknowledgements(100).await;
-    let line = "raises the cluster's feature level from 6 to 7, as every member supports it";
+    let line = "raises the cluster's feature level from 7 to 8";
     let mut told = 0;
     for node in cluster.numbers() {
         let outputs = cluster.node(node).outputs().concat();
-        told += outputs.iter().filter(|told| told.ends_with(line)).count();
+        told += outputs.iter().filter(|told| told.contains(line)).count();
     }
     assert_eq!(told, 1, "raised once");
     let status = cluster.raftctl(&["status"]).await.expect(0, &[]).text();
     assert!(
-        status.contains("SUPPORTS") && status.contains(" 1-7 "),
+        status.contains("SUPPORTS") && status.contains(" 1-8 "),
         "{status}"
     );
     let listed = cluster.raftctl(&["member", "list"]).await.expect(0, &[]).text();
     assert_eq!(
-        listed.lines().filter(|line| line.ends_with("1-7")).count(),
+        listed.lines().filter(|line| line.ends_with("1-8")).count(),
         3,
         "{listed}"
     );
@@ -61,7 +59,7 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     cluster.start_all();
     cluster.wait_until_nodes_are_ready(&[1, 2, 3]).await;
     for node in 1..=3 {
-        cluster.wait_for_level(node, 7).await;
+        cluster.wait_for_level(node, 8).await;
     }
     let logs = cluster.settled_logs(&[1, 2, 3]).await;
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
@@ -79,8 +77,8 @@ async fn rejects_to_go_back(cluster: &mut TestCluster, node: u32) {
     assert_eq!(
         said,
         format!(
-            "raft-node: cannot use data directory {directory}: the cluster is at feature level 7, which cannot be lowered, and this \
-             version supports levels 1 to 6: run a version that supports level 7"
+            "raft-node: cannot use data directory {directory}: the cluster is at feature level 8, which cannot be lowered, and this \
+             version supports levels 1 to 7: run a version that supports level 8"
         )
     );
     cluster.node(node).install(LATER);
@@ -95,7 +93,7 @@ async fn rejects_to_be_added(cluster: &mut TestCluster) {
         .await;
     let address = format!("127.0.0.1:{}", cluster.port(fourth));
     let rejected = cluster.raftctl(&["member", "add", &address]).await;
-    rejected.expect(3, &["node 4 at", "and the cluster is at 7"]);
+    rejected.expect(3, &["node 4 at", "and the cluster is at 8"]);
     cluster.node(fourth).kill().await;
     cluster.replicator(fourth).kill().await;
     cluster.node(fourth).install(LATER);

@@ -78,7 +78,7 @@ async fn verify_reports_the_first_different_operation() {
     equal.expect(0, &[]);
     assert_eq!(
         equal.text().trim(),
-        "equal up to index 40 on 3 of 3 replicators; 3 of 3 nodes agree"
+        "equal up to index 40 on 3 of 3 replicators; 3 of 3 nodes agree\nall chunks of nodes 1, 2 and 3 are intact"
     );
 
     cluster.replicator(2).kill().await;

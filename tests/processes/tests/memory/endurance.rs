@@ -1,4 +1,4 @@
-//! A cluster stays small under continuous writes.
+//! A cluster with a cap stays small under continuous writes.
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::streams::StreamingWorkload;
@@ -27,6 +27,7 @@ async fn memory_and_disks_stay_small_during_ten_million_operations() {
     let snapshots = format!("{SNAPSHOT_MEBIBYTES}MiB");
     let options = TestClusterConfig::with_default_timings()
         .of(3)
+        .with_replicator_flags(&["--retain-bytes=16MiB"])
         .with_node_flags(&["--snapshot-every-bytes", &snapshots]);
     let mut cluster = TestCluster::prepare(options).await;
     cluster.start_all_without_stdout();

@@ -114,7 +114,9 @@ async fn take_snapshot(cluster: &TestCluster) {
         for node in 1..=NODES {
             let status = cluster.status(node).await.map_err(|error| error.to_string())?;
             let endpoint = cluster.address(node).endpoint();
-            if status.snapshot_index < status.commit_index / 2 || status.first_index <= 1 {
+            if status.snapshot_index < status.commit_index / 2
+                || processes::api::node_first_index(&status) <= 1
+            {
                 let client = Client::new(vec![endpoint], ClientOptions::default()).expect("an endpoint");
                 let taken = client.take_snapshot().await;
                 return Err(format!("node {node}: {:?}", taken.map(|_| ())));

@@ -158,6 +158,8 @@ impl NemesisRun {
             options
                 .node_flags
                 .extend(["--tls-peers", "require"].map(str::to_owned));
+            // The output is checked against the log, which has operations with subjects.
+            options = options.with_replicator_flags(&["--executor=log"]);
         }
         let mut machines = (executor == NemesisExecutorKind::KeyValue)
             .then(|| StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue));

@@ -1,4 +1,4 @@
-//! The administrator who follows the [`SimRetainAllScenario`] of a run. Faults begin once the scenario is prepared.
+//! The administrator who follows the [`SimAdminScenario`] of a run. Faults begin once the scenario is prepared.
 
 use std::time::Duration;
 
@@ -9,24 +9,27 @@ use raftlog_raft::membership::MembershipConfig;
 
 use super::SimCluster;
 use super::processes::PodProcessKind;
-use crate::admin_scenario::SimRetainAllScenario;
+use crate::admin_scenario::SimAdminScenario;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
+use crate::options::SimRetentionMode;
 
 /// The longest time between two steps.
 const TURN_MAX: Duration = Duration::from_secs(2);
-/// In [`SimRetainAllScenario::Empty`], a disk fills up in one of this many turns.
+/// In [`SimAdminScenario::Empty`], a disk fills up in one of this many turns.
 const FILL_ONE_IN: u32 = 8;
-/// In [`SimRetainAllScenario::Revoke`], the second processes lose their flag in one of this many turns.
+/// In [`SimAdminScenario::Revoke`], the second processes lose their flag in one of this many turns.
 const REVOKE_ONE_IN: u32 = 30;
 
 /// The progress of an admin scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SimRetainAllPhase {
+pub(super) enum SimAdminPhase {
     /// Clients write until every node has compacted its log.
     Writing,
     /// Clients wait until every pod has all operations.
     CatchingUp,
+    /// The replicators have lost their caps, and not every node knows that yet.
+    RemovingCaps,
     /// The administrator accepts the loss of history at each member that reports it.
     AcceptingLoss,
     /// Faults occur. A run without an admin scenario has only this phase.
@@ -45,21 +48,30 @@ impl SimCluster {
             return;
         };
         self.schedule_administrator();
-        self.empty_unfit_replicators();
+        if course != SimAdminScenario::StopDropping {
+            self.empty_unfit_replicators();
+        }
         match self.admin_phase {
-            SimRetainAllPhase::AcceptingLoss => self.accept_loss(),
-            SimRetainAllPhase::Faults if course == SimRetainAllScenario::Crowd => {
+            SimAdminPhase::AcceptingLoss => self.accept_loss(),
+            SimAdminPhase::RemovingCaps if self.numbers().all(|number| self.has_settled_history(number)) => {
+                self.kept_after = Some(self.invariants.operations());
+                self.admin_phase = SimAdminPhase::Faults;
+            }
+            SimAdminPhase::Faults if course == SimAdminScenario::ChangeCaps && self.has_healed() => {
+                self.cap_blocked_members();
+            }
+            SimAdminPhase::Faults if course == SimAdminScenario::Crowd => {
                 self.step_admin_scenario(course);
             }
-            _ if self.has_healed() => self.admin_phase = SimRetainAllPhase::Faults,
-            SimRetainAllPhase::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
-                self.admin_phase = SimRetainAllPhase::CatchingUp;
+            _ if self.has_healed() => self.admin_phase = SimAdminPhase::Faults,
+            SimAdminPhase::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
+                self.admin_phase = SimAdminPhase::CatchingUp;
             }
-            SimRetainAllPhase::CatchingUp if self.numbers().all(|number| self.has_caught_up(number)) => {
+            SimAdminPhase::CatchingUp if self.numbers().all(|number| self.has_caught_up(number)) => {
                 self.prepare(course);
             }
-            SimRetainAllPhase::Writing | SimRetainAllPhase::CatchingUp => {}
-            SimRetainAllPhase::Faults => self.step_admin_scenario(course),
+            SimAdminPhase::Writing | SimAdminPhase::CatchingUp | SimAdminPhase::RemovingCaps => {}
+            SimAdminPhase::Faults => self.step_admin_scenario(course),
         }
     }
 
@@ -71,30 +83,32 @@ impl SimCluster {
         raft.is_some_and(|raft| raft.log().base().operation_index > OperationIndex(0))
     }
 
-    fn prepare(&mut self, course: SimRetainAllScenario) {
+    fn prepare(&mut self, course: SimAdminScenario) {
         self.trace_line(|| format!("the course {course:?} begins"));
-        self.admin_phase = SimRetainAllPhase::Faults;
-        if matches!(
-            course,
-            SimRetainAllScenario::BeginLater | SimRetainAllScenario::AcceptLoss
-        ) {
+        self.admin_phase = SimAdminPhase::Faults;
+        if course == SimAdminScenario::AcceptLoss {
             self.kept_after = Some(self.invariants.operations());
         }
         for number in self.numbers() {
             match course {
-                SimRetainAllScenario::Raise | SimRetainAllScenario::Replace | SimRetainAllScenario::Empty => {
-                }
-                SimRetainAllScenario::BeginLater => {
-                    for process in [PodProcessKind::Node, PodProcessKind::Replicator] {
-                        self.pod(number).retaining.insert(process);
-                        self.restart(number, process);
+                SimAdminScenario::Raise
+                | SimAdminScenario::Replace
+                | SimAdminScenario::Empty
+                | SimAdminScenario::StopDropping
+                | SimAdminScenario::ChangeCaps => {}
+                SimAdminScenario::BeginLater => {
+                    if self.options.retain_all {
+                        self.give_retain_all(number);
+                        self.restart(number, PodProcessKind::Node);
                     }
+                    self.restart_with_cap(number, None);
+                    self.admin_phase = SimAdminPhase::RemovingCaps;
                 }
-                SimRetainAllScenario::AcceptLoss => {
+                SimAdminScenario::AcceptLoss => {
                     self.empty_replicator(number);
-                    self.admin_phase = SimRetainAllPhase::AcceptingLoss;
+                    self.admin_phase = SimAdminPhase::AcceptingLoss;
                 }
-                SimRetainAllScenario::Revoke => {
+                SimAdminScenario::Revoke => {
                     let has_moved = self.history_state(number) == Some(HistoryState::InReplicator);
                     let process = if self.one_in(2) {
                         PodProcessKind::Node
@@ -105,7 +119,7 @@ impl SimCluster {
                         self.end_retention(number, process);
                     }
                 }
-                SimRetainAllScenario::Crowd => {
+                SimAdminScenario::Crowd => {
                     self.crowd_volume(number);
                     // It starts when the faults end.
                     self.kill_replicator(number, false);
@@ -114,26 +128,24 @@ impl SimCluster {
         }
     }
 
-    fn step_admin_scenario(&mut self, course: SimRetainAllScenario) {
+    fn step_admin_scenario(&mut self, course: SimAdminScenario) {
         match course {
-            SimRetainAllScenario::Raise => self.continue_raise(),
-            SimRetainAllScenario::Replace
-            | SimRetainAllScenario::BeginLater
-            | SimRetainAllScenario::AcceptLoss => {
+            SimAdminScenario::Raise => self.continue_raise(),
+            SimAdminScenario::Replace | SimAdminScenario::BeginLater | SimAdminScenario::AcceptLoss => {
                 self.continue_replacement();
             }
-            SimRetainAllScenario::Empty if self.one_in(FILL_ONE_IN) => {
+            SimAdminScenario::Empty if self.one_in(FILL_ONE_IN) => {
                 let number = self.any_pod();
                 self.fill_replicator_disk(number);
             }
-            SimRetainAllScenario::Empty => {
+            SimAdminScenario::Empty => {
                 let number = self.any_victim();
                 if !self.has_lost_history(number) && self.may_lose_history(number) {
                     self.trace_line(|| format!("replicator {number} is emptied"));
                     self.empty_replicator(number);
                 }
             }
-            SimRetainAllScenario::Revoke if self.kept_after.is_some() && self.one_in(REVOKE_ONE_IN) => {
+            SimAdminScenario::Revoke if self.kept_after.is_some() && self.one_in(REVOKE_ONE_IN) => {
                 self.count(CoveragePoint::PromiseRevoked);
                 self.kept_after = None;
                 for number in self.numbers() {
@@ -141,19 +153,25 @@ impl SimCluster {
                     self.end_retention(number, PodProcessKind::Replicator);
                 }
             }
-            SimRetainAllScenario::Revoke => {}
-            SimRetainAllScenario::Crowd => self.clear_volumes(),
+            SimAdminScenario::Revoke => {}
+            SimAdminScenario::Crowd => self.clear_volumes(),
+            SimAdminScenario::StopDropping | SimAdminScenario::ChangeCaps => {
+                self.continue_cap_changes(course);
+            }
         }
     }
 
     fn end_retention(&mut self, number: NodeNumber, process: PodProcessKind) {
-        if self.pod(number).retaining.remove(&process) {
+        if self.pod(number).retain_all.remove(&process) {
             self.trace_line(|| format!("{process:?} {number} restarts with --retain-all=false"));
+            if process == PodProcessKind::Replicator {
+                self.pod(number).cap = SimRetentionMode::Short.cap();
+            }
             self.restart(number, process);
         }
     }
 
-    fn restart(&mut self, number: NodeNumber, process: PodProcessKind) {
+    pub(super) fn restart(&mut self, number: NodeNumber, process: PodProcessKind) {
         match process {
             PodProcessKind::Node => self.kill_node(number, false),
             PodProcessKind::Replicator => self.kill_replicator(number, false),
@@ -168,7 +186,7 @@ impl SimCluster {
         }
         if self.numbers().all(|number| !self.has_lost_history(number)) {
             self.count(CoveragePoint::LossAccepted);
-            self.admin_phase = SimRetainAllPhase::Faults;
+            self.admin_phase = SimAdminPhase::Faults;
         }
     }
 
@@ -179,9 +197,8 @@ impl SimCluster {
             let level = self.pods[&leader]
                 .member
                 .and_then(|member| self.invariants.known_level(member));
-            if level < Some(FeatureLevel::CHUNKS) {
-                self.command(leader, NodeInput::RaiseFeatureLevel);
-            } else {
+            // The leader raises the level by itself.
+            if level >= Some(FeatureLevel::SERVED_MIN) {
                 self.count(CoveragePoint::RaisedWithHistory);
                 self.continue_replacement();
             }
@@ -189,7 +206,7 @@ impl SimCluster {
     }
 
     /// Takes the next step to replace a lost member, or else discards the next member.
-    fn continue_replacement(&mut self) {
+    pub(super) fn continue_replacement(&mut self) {
         let Some(leader) = self.leader() else { return };
         let Some(configuration) = self.configuration_of(leader).cloned() else {
             return;
@@ -262,7 +279,8 @@ impl SimCluster {
             let is_new = pod
                 .member
                 .is_some_and(|member| self.invariants.acknowledged_by(member) == OperationIndex(0));
-            let begins_later = pod.replicator.is_some() && pod.history_after > OperationIndex(0);
+            let begins_later =
+                pod.replicator.is_some() && pod.retention.replicator_base() > OperationIndex(0);
             if is_new && begins_later && self.history_state(number) == Some(HistoryState::Lacking) {
                 self.empty_for_new_member(number);
             }

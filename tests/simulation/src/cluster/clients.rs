@@ -212,9 +212,6 @@ impl SimCluster {
                 }
                 ProposalRejection::InvalidOperation(_) => CoveragePoint::ConditionInvalid,
                 ProposalRejection::SequenceReused(_) => CoveragePoint::SequenceReused,
-                ProposalRejection::FeatureUnavailable(..) | ProposalRejection::SchedulesGated(_) => {
-                    CoveragePoint::FeatureUnavailable
-                }
                 ProposalRejection::ConditionFailed { .. } => CoveragePoint::ConditionFailed,
                 ProposalRejection::ConditionTooOld { .. } => CoveragePoint::ConditionTooOld,
                 ProposalRejection::KeyReused(_) => CoveragePoint::KeyReused,

@@ -10,7 +10,6 @@ use raftlog_consumers::{
 };
 use raftlog_core::NodeInput;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
 use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
@@ -452,13 +451,10 @@ impl SimCluster {
         }
     }
 
-    /// Whether operations still have to reach a consumer. Below their feature level there are none.
+    /// Whether operations still have to reach a consumer.
     pub(super) fn awaits_consumers(&self) -> bool {
         let is_behind =
             |consuming: &SimClusterConsumers| consuming.delivered != Some(self.invariants.operations());
         self.consumers.as_ref().is_some_and(is_behind)
-            && self
-                .latest_raft()
-                .is_some_and(|raft| raft.committed_feature_level() >= FeatureLevel::CONSUMERS)
     }
 }

@@ -1,9 +1,10 @@
 //! Carries the requests of a member that copies history to the replicator of another member, and the responses back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftlog_core::HistoryCopyRequest;
+use raftlog_history::OperationFetchError;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, LogOperation};
 use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
@@ -27,6 +28,15 @@ pub(super) struct SimPendingHistoryCopies {
     fetches: u64,
     /// The pending calls, each with the commit index of its source at its arrival.
     pending: BTreeMap<u64, (SimHistoryCopyCall, OperationIndex)>,
+    /// Each node with the sources that it has asked since its copy last advanced.
+    asked: BTreeSet<(NodeNumber, NodeNumber)>,
+}
+
+impl SimPendingHistoryCopies {
+    /// Whether a node has asked a source in vain since its copy last advanced.
+    pub(super) fn has_asked_in_vain(&self, by: NodeNumber, source: NodeNumber) -> bool {
+        self.asked.contains(&(by, source))
+    }
 }
 
 impl SimCluster {
@@ -40,6 +50,7 @@ impl SimCluster {
             failure,
         );
         let source = request.source.node;
+        self.copies.asked.insert((by, source));
         let call = SimHistoryCopyCall {
             by,
             incarnation,
@@ -56,7 +67,17 @@ impl SimCluster {
             .as_ref()
             .and_then(|replicator| replicator.position().member_id);
         if pod.member != member || paired != member || pod.stream.id.is_none() {
-            return self.respond_to_copy(source, &call, Vec::new(), OperationIndex(0));
+            self.count(CoveragePoint::CopyRejected);
+            return self.respond_to_copy(source, &call, CopiedOperations::default());
+        }
+        let own = pod
+            .replicator
+            .as_ref()
+            .expect("the replicator is paired")
+            .status();
+        if own.retain_all && call.request.first <= own.before_first.index {
+            self.count(CoveragePoint::CopyRefused);
+            return self.respond_to_copy(source, &call, CopiedOperations::refused(Some(own.before_first)));
         }
         self.copies.fetches += 1;
         let id = COPY_FETCHES_AFTER + self.copies.fetches;
@@ -77,34 +98,30 @@ impl SimCluster {
         &mut self,
         source: NodeNumber,
         id: OperationFetchId,
-        operations: Vec<LogOperation>,
+        result: Result<Vec<LogOperation>, OperationFetchError>,
     ) {
         let (call, commit) = self.copies.pending.remove(&id.0).expect("a fetch has one answer");
-        if !operations.is_empty() && commit < self.promised_erasure(call.by, PodProcessKind::Node) {
+        let mut operations = match result {
+            Ok(operations) if !operations.is_empty() => operations,
+            Ok(_) | Err(OperationFetchError::Compacted { .. }) => {
+                self.count(CoveragePoint::CopyRejected);
+                return self.respond_to_copy(source, &call, CopiedOperations::refused(None));
+            }
+            Err(_) => return self.respond_to_copy(source, &call, CopiedOperations::default()),
+        };
+        if commit < self.promised_erasure(call.by, PodProcessKind::Node) {
             self.count(CoveragePoint::CopyLags);
         }
-        self.respond_to_copy(source, &call, operations, commit);
-    }
-
-    fn respond_to_copy(
-        &mut self,
-        source: NodeNumber,
-        call: &SimHistoryCopyCall,
-        mut operations: Vec<LogOperation>,
-        commit: OperationIndex,
-    ) {
-        if operations.is_empty() {
-            self.count(CoveragePoint::CopyRejected);
-        } else if operations.len() > 1 && self.disturbs_copy() {
+        if operations.len() > 1 && self.disturbs_copy() {
             self.count(CoveragePoint::CopyShort);
             operations.truncate(self.random.random_range(1..operations.len()));
         }
-        let replicator = self.pods[&source].replicator.as_ref();
-        let cutoffs = replicator.map(|core| core.cutoffs().clone()).unwrap_or_default();
-        let response = SimEvent::Copied(
-            call.request.id,
-            CopiedOperations::with_cutoffs(&operations, commit, &cutoffs),
-        );
+        let copied = CopiedOperations::with_cutoffs(&operations, commit, &self.cutoffs_of(source));
+        self.respond_to_copy(source, &call, copied);
+    }
+
+    fn respond_to_copy(&mut self, source: NodeNumber, call: &SimHistoryCopyCall, copied: CopiedOperations) {
+        let response = SimEvent::Copied(call.request.id, copied);
         if !self.disturbs_copy() {
             self.transmit(source, call.by, Some(call.incarnation), response);
         } else if self.one_in(4) {
@@ -127,9 +144,11 @@ impl SimCluster {
     /// Checks the operations that a node passes on from other members.
     pub(super) fn check_copied(&mut self, number: NodeNumber, copied: &CopiedOperations) {
         self.count(CoveragePoint::HistoryCopied);
+        self.copies.asked.retain(|(by, _)| *by != number);
         for operation in copied.unpack().expect("the network changes no bytes") {
             if operation.is_hole() {
                 self.count(CoveragePoint::HoleCopied);
+                self.pod(number).hole_limits.hole_copied(operation.index);
             }
             if operation.is_erased {
                 self.count(CoveragePoint::StubCopied);

@@ -12,9 +12,9 @@ use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use rand::RngExt as _;
 
 use super::SimCluster;
-use super::administrator::SimRetainAllPhase;
+use super::administrator::SimAdminPhase;
 use super::processes::PodProcessKind;
-use crate::admin_scenario::SimRetainAllScenario;
+use crate::admin_scenario::SimAdminScenario;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
 
@@ -36,6 +36,7 @@ impl SimCluster {
 
     pub(super) fn eraser_turn(&mut self) {
         self.schedule_eraser();
+        self.raise_for_executor();
         for number in self.numbers() {
             self.fetch_any(number);
             if self.one_in(TIMER_ONE_IN) {
@@ -44,7 +45,7 @@ impl SimCluster {
         }
         if self.has_healed() {
             self.erase_when_idle();
-        } else if self.admin_phase == SimRetainAllPhase::Faults && self.one_in(ERASE_ONE_IN) {
+        } else if self.admin_phase == SimAdminPhase::Faults && self.one_in(ERASE_ONE_IN) {
             let leader = self.any_leader();
             if self.may_erase(leader) {
                 self.hide_erasure(leader);
@@ -73,7 +74,8 @@ impl SimCluster {
             .node
             .as_ref()
             .and_then(|process| process.node.raft());
-        self.kept_after.is_some()
+        self.options.erases
+            && self.kept_after.is_some()
             && self.leads(leader)
             && raft.is_some_and(|raft| {
                 raft.committed_feature_level() >= FeatureLevel::CHUNKS
@@ -113,7 +115,6 @@ impl SimCluster {
         self.invariants.submissions.begin(proposal.clone());
         self.report_wall_clock(leader);
         let request = ProposalBatch {
-            needs_attributes: true,
             ..ProposalBatch::of([proposal])
         };
         self.command(leader, NodeInput::Submit(request));
@@ -207,7 +208,7 @@ impl SimCluster {
     fn disrupts_erasure(&mut self, of: u32) -> bool {
         !self.has_healed()
             && !self.options.faults.is_empty()
-            && self.options.admin_scenario != Some(SimRetainAllScenario::Crowd)
+            && self.options.admin_scenario != Some(SimAdminScenario::Crowd)
             && self.one_in(of)
     }
 

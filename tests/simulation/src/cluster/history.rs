@@ -1,4 +1,4 @@
-//! The invariants of a cluster that keeps all operations. No member has a gap: its two disks together have every operation that it has
+//! The invariants of members that keep their history. No member has a gap: its two disks together have every operation that it has
 //! acknowledged. A majority has acknowledged each committed operation, so each can still be read.
 
 use std::time::Duration;
@@ -15,8 +15,7 @@ use super::recovery::SurvivingNodeDisk;
 use super::{SimCluster, violation};
 use crate::coverage::CoveragePoint;
 use crate::durable::{SimNodeDiskContents, SimOnDiskOperations, after_power_failure};
-use crate::invariants::retains_all;
-use crate::options::SimRetentionMode;
+use crate::invariants::history_is_complete;
 use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
 const NO_GAP: &str = "no member has a gap";
@@ -25,22 +24,22 @@ const READABLE: &str = "acknowledged operations can be read";
 impl SimCluster {
     /// Observes where the logs of a pod begin.
     pub(super) fn observe_history(&mut self, number: NodeNumber) {
-        let pod = self.pod(number);
+        let pod = &self.pods[&number];
         let raft = pod.node.as_ref().and_then(|process| process.node.raft());
-        let of_node = raft
-            .map(|raft| raft.history_start().operation_index)
-            .unwrap_or_default();
+        let of_node = raft.map_or_default(|raft| raft.history_start().operation_index);
         let of_replicator = pod
             .replicator
             .as_ref()
             .map(|replicator| replicator.position().log_begins_after());
         let kept_through = pod.kept_through;
-        if of_replicator.is_some_and(|after| std::mem::replace(&mut pod.history_after, after) < after) {
-            self.count(CoveragePoint::HistoryDropped);
-        }
         if let Some(kept_after) = self.kept_after {
-            self.record_check(retains_all("node", number, of_node, kept_after.max(kept_through)));
-            self.record_check(retains_all(
+            self.record_check(history_is_complete(
+                "node",
+                number,
+                of_node,
+                kept_after.max(kept_through),
+            ));
+            self.record_check(history_is_complete(
                 "replicator",
                 number,
                 of_replicator.unwrap_or_default(),
@@ -71,6 +70,7 @@ impl SimCluster {
 
     /// Records a replicator's report of the history that it keeps.
     pub(super) fn observe_kept(&mut self, number: NodeNumber, kept: RetainedHistory) {
+        self.end_skipping_when_whole(number, kept.kept_through);
         let pod = self.pod(number);
         if kept.kept_through >= pod.kept_through {
             pod.kept_through = kept.kept_through;
@@ -80,9 +80,9 @@ impl SimCluster {
         }
     }
 
-    /// Whether replicators may have the only copy of operations. Without snapshots and erasures, a node discards none.
+    /// Whether replicators may have the only copy of operations. Without snapshots, erasures and expiry, a node discards none.
     fn moves_history(&self) -> bool {
-        self.kept_after.is_some() && (self.options.snapshot_every > 0 || self.options.erases)
+        self.kept_after.is_some() && (self.options.snapshot_every > 0 || self.options.has_server_operations())
     }
 
     /// Whether a node may rely on operations that its replicator has lost. Such a member counts as no copy.
@@ -134,16 +134,17 @@ impl SimCluster {
 
     /// Whether a pod reports the history that its flags call for.
     pub(super) fn has_settled_history(&self, number: NodeNumber) -> bool {
-        if self.options.history != SimRetentionMode::All {
-            return true;
-        }
-        let replicator = self.pods[&number].replicator.as_ref();
+        let pod = &self.pods[&number];
+        let keeps_history = pod.cap.is_none() || pod.retain_all.contains(&PodProcessKind::Node);
+        let Some(replicator) = &pod.replicator else {
+            return false;
+        };
         match self.history_state(number) {
-            Some(HistoryState::InLog | HistoryState::InReplicator) => self.kept_after.is_some(),
-            Some(HistoryState::NotKept) => {
-                self.kept_after.is_none()
-                    && replicator.is_some_and(|replicator| !replicator.position().has_promised)
+            Some(HistoryState::InLog) => keeps_history,
+            Some(HistoryState::InReplicator) => {
+                keeps_history && pod.retention.history_start == Some(replicator.position().base.index)
             }
+            Some(HistoryState::NotKept) => !keeps_history && replicator.progress().history.is_none(),
             _ => false,
         }
     }
@@ -163,20 +164,21 @@ impl SimCluster {
 
     fn inspect(&mut self, number: NodeNumber) -> InvariantResult {
         let pod = &self.pods[&number];
-        let (Some(kept_after), Some(member)) = (self.kept_after, pod.member) else {
+        let (Some(kept_after), Some(member)) = (self.kept_after.or(pod.retention.whole_after), pod.member)
+        else {
             return Ok(());
         };
         if pod.node_disk.is_corrupt() || pod.forged.is_some() || pod.replicator_disk.is_corrupt() {
             return Ok(());
         }
-        let is_emptied = pod.is_emptied;
+        let is_emptied = pod.is_emptied && pod.retention.whole_after.is_none();
         let (survivor, replicator) = self.read_disks(number).map_err(|error| InvariantViolation {
             invariant: READABLE,
             what: format!("the disks of pod {number} cannot be read: {error}"),
         })?;
         let Some(survivor) = survivor else { return Ok(()) };
         let node = &survivor.contents;
-        retains_all("member", number, node.history_after, kept_after)?;
+        history_is_complete("member", number, node.history_after, kept_after)?;
         let after = if is_emptied {
             node.log.after
         } else {

@@ -8,7 +8,8 @@ use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState, S
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
-    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, QueryRejectionKind, SnapshotChunk,
+    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, LogOperation, QueryRejectionKind,
+    SnapshotChunk,
 };
 use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStreamId,
@@ -20,6 +21,7 @@ use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget, SimStateMachineEvent};
 use crate::invariants::ObservedRegisterRead;
 use crate::machine::{REGISTERS, RegisterMachineState, SimSnapshotRestore, SimStateMachineConnection};
+use crate::violation::check_invariant;
 
 impl SimCluster {
     /// Schedules a connection from the driver to the state machine.
@@ -83,11 +85,7 @@ impl SimCluster {
         let is_attached = matches!(pod.machine.link, SimStateMachineConnection::Attached);
         let status = ExecutorStatus {
             connected: is_attached || !self.options.state_machine,
-            kind: if self.options.expires {
-                "none".into()
-            } else {
-                String::new()
-            },
+            kind: self.options.executor().name().into(),
             ..ExecutorStatus::default()
         };
         if let Some(stream) = pod.stream.id {
@@ -201,8 +199,26 @@ impl SimCluster {
                 .applied(number, before, operation.index, &operation.data)
                 .and_then(|()| self.invariants.has_state(number, &state));
             self.record_check(verdict);
-            self.check_attributes(&operation);
+            if self.invariants.becomes_tick(operation.index) {
+                self.check_tick(&operation);
+            } else {
+                self.check_attributes(&operation);
+            }
         }
+    }
+
+    /// The tick in the place of one of the server's own operations keeps its time, and its place in its submission.
+    fn check_tick(&mut self, tick: &LogOperation) {
+        self.count(CoveragePoint::ReplacedByTick);
+        let log = &self.invariants.submissions;
+        let is_tick = tick.subject() == "$tick"
+            && tick.attributes.as_ref().map(|attributes| attributes.time) == Some(log.time_of(tick.index))
+            && tick.ends_submission() != log.continues(tick.index);
+        self.record_check(check_invariant(
+            is_tick,
+            "a state machine gets ticks for the server's operations",
+            || format!("a state machine applies {tick:?}"),
+        ));
     }
 
     /// Requests a copy of the state after all operations that were sent.

@@ -261,6 +261,7 @@ impl SimCluster {
         self.lost.extend(self.pods[&number].member);
         let pod = self.pod(number);
         pod.node_disk.wipe();
+        pod.execution_start.allow_skipping();
         pod.forged = None;
         let pod = self.pod(number);
         pod.removed = pod.member;

@@ -2,11 +2,13 @@
 
 mod administrator;
 mod callers;
+mod caps;
 mod clients;
 mod consumers;
 mod copies;
 mod erased_files;
 mod eraser;
+mod execution_start;
 mod expiry;
 mod forgery;
 mod history;
@@ -22,6 +24,7 @@ mod parking;
 mod processes;
 mod recovery;
 mod replicator;
+mod retention;
 mod rot;
 mod schedules;
 mod stale_leader;
@@ -47,21 +50,23 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use administrator::SimRetainAllPhase;
+use administrator::SimAdminPhase;
 use callers::SimBatchingClient;
 use consumers::SimClusterConsumers;
 use copies::SimPendingHistoryCopies;
-pub(crate) use expiry::SimExpiryReadResult;
+pub(crate) use execution_start::ObservedExecutionStart;
 use expiry::SimExpiryWorkload;
+pub(crate) use expiry::{ObservedHoleLimits, SimExpiryReadResult};
 pub use measuring::CommitLatencyWorkload;
 pub(crate) use parking::SimParkingExecutor;
 pub(crate) use processes::PodProcessKind;
 use recovery::SurvivingNodeDisk;
+pub(crate) use retention::ObservedRetention;
 use schedules::SimScheduleWalk;
 use stale_leader::StaleLeaderFault;
 use writers::SimAppendClient;
 
-use crate::admin_scenario::SimRetainAllScenario;
+use crate::admin_scenario::SimAdminScenario;
 use crate::calls::ClientCallChecker;
 use crate::client::{SimClient, SimClientRequest};
 use crate::clock::{SimClock, TRUE_RATE};
@@ -70,7 +75,7 @@ use crate::event::{ScheduledSimEvent, SimEvent, SimEventQueue, SimEventTarget};
 use crate::fault::SimFault;
 use crate::invariants::{InvariantChecker, bounded};
 use crate::network::SimNetwork;
-use crate::options::{SimOptions, SimRetentionMode};
+use crate::options::SimOptions;
 use crate::parking::ParkingCheckers;
 use crate::pod::SimPod;
 use crate::violation::{InvariantResult, InvariantViolation};
@@ -120,8 +125,8 @@ pub struct SimCluster {
     erased_through: BTreeMap<MemberId, OperationIndex>,
     /// The eraser is yet to act in the idle cluster at the end of the run.
     awaits_idle_erasure: bool,
-    admin_phase: SimRetainAllPhase,
-    /// Every member keeps all operations after this one; `None` while members may drop any.
+    admin_phase: SimAdminPhase,
+    /// Every member keeps all operations after this one; `None` while some member may have a cap.
     kept_after: Option<OperationIndex>,
     /// The pods whose disks are checked after this event.
     to_inspect: BTreeSet<NodeNumber>,
@@ -188,8 +193,6 @@ impl SimCluster {
     /// Creates a cluster whose pods start at about the same time with empty disks.
     pub fn new(options: SimOptions) -> Self {
         let started = MonotonicTime(1_000_000);
-        let retains_all = options.history == SimRetentionMode::All
-            && options.admin_scenario != Some(SimRetainAllScenario::BeginLater);
         let mut cluster = Self {
             now: started,
             random: ChaCha8Rng::seed_from_u64(options.seed),
@@ -216,8 +219,8 @@ impl SimCluster {
             awaits_idle_erasure: options.erases,
             admin_phase: options
                 .admin_scenario
-                .map_or(SimRetainAllPhase::Faults, |_| SimRetainAllPhase::Writing),
-            kept_after: retains_all.then_some(OperationIndex(0)),
+                .map_or(SimAdminPhase::Faults, |_| SimAdminPhase::Writing),
+            kept_after: None,
             to_inspect: BTreeSet::new(),
             survivor: None,
             requests: BTreeMap::new(),
@@ -247,27 +250,21 @@ impl SimCluster {
             if Bug::FsyncSkipped.is_planted() {
                 pod.node_disk.content.skip_fsync();
             }
-            if cluster.options.faults.contains_key(&SimFault::Upgrade) {
-                if cluster.one_in(2) {
-                    pod.supports = FeatureLevelRange::UNSTATED;
-                }
-                if cluster.one_in(2) {
-                    pod.replicator_level = FeatureLevel::FIRST;
-                }
+            if cluster.options.faults.contains_key(&SimFault::Upgrade) && cluster.one_in(2) {
+                pod.supports = FeatureLevelRange::PREVIOUS;
             }
-            if retains_all {
-                pod.retaining
-                    .extend([PodProcessKind::Node, PodProcessKind::Replicator]);
-            }
-            if cluster.options.admin_scenario == Some(SimRetainAllScenario::Raise) {
-                pod.replicator_level = FeatureLevel::AUTOMATIC_WITH_HISTORY;
-                pod.supports = FeatureLevelRange::new(FeatureLevel::FIRST, pod.replicator_level)
+            if cluster.options.admin_scenario == Some(SimAdminScenario::Raise) {
+                pod.supports = FeatureLevelRange::new(FeatureLevel::FIRST, FeatureLevel::CONSUMERS)
                     .expect("no level is below the first");
+            }
+            if number <= cluster.options.nodes {
+                pod.execution_start = ObservedExecutionStart::of_founder();
             }
             cluster.set_wall_clock(number, 0);
             cluster.pods.insert(number, pod);
             cluster.start_soon(number, Duration::from_millis(500));
         }
+        cluster.set_first_flags();
         for fault in cluster.options.faults.keys().copied().collect::<Vec<SimFault>>() {
             cluster.schedule_fault(fault);
         }
@@ -288,7 +285,7 @@ impl SimCluster {
         if self.options.admin_scenario.is_some() {
             self.schedule_administrator();
         }
-        if self.options.erases {
+        if self.options.has_server_operations() {
             self.schedule_eraser();
         }
         if self.options.expires {

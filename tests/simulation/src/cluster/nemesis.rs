@@ -8,9 +8,9 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
-use super::SimCluster;
-use super::administrator::SimRetainAllPhase;
+use super::administrator::SimAdminPhase;
 use super::processes::PodProcessKind;
+use super::{ObservedExecutionStart, ObservedHoleLimits, SimCluster};
 use crate::coverage::CoveragePoint;
 use crate::disk::SimDiskCorruption;
 use crate::event::{SimEvent, SimEventTarget};
@@ -38,7 +38,7 @@ impl SimCluster {
             return;
         }
         self.schedule_fault(fault);
-        if self.admin_phase != SimRetainAllPhase::Faults {
+        if self.admin_phase != SimAdminPhase::Faults {
             return;
         }
         let number = self.any_victim();
@@ -107,11 +107,8 @@ impl SimCluster {
                     self.handle_event(entry);
                 }
             }
-            SimEvent::Upgrade => {
-                self.install(number, PodProcessKind::Node, FeatureLevel::LATEST);
-                self.install(number, PodProcessKind::Replicator, FeatureLevel::LATEST);
-            }
-            SimEvent::RollBack => self.install(number, PodProcessKind::Node, FeatureLevel::FIRST),
+            SimEvent::Upgrade => self.install(number, FeatureLevel::LATEST),
+            SimEvent::RollBack => self.install(number, FeatureLevel::SERVED_MIN),
             SimEvent::FreeDiskSpace => {
                 let volume = self.options.volume_bytes;
                 let pod = self.pod(number);
@@ -373,6 +370,7 @@ impl SimCluster {
         let pod = self.pod(number);
         let member = pod.member;
         pod.node_disk.wipe();
+        pod.execution_start.allow_skipping();
         pod.forged = None;
         pod.removed = None;
         self.lost.extend(member);
@@ -382,6 +380,9 @@ impl SimCluster {
         self.count(CoveragePoint::ReplicatorWiped);
         let pod = self.pod(number);
         pod.replicator_disk.wipe();
+        pod.execution_start = ObservedExecutionStart::default();
+        pod.hole_limits = ObservedHoleLimits::default();
+        pod.retention.replicator_emptied();
         pod.replicator_erased_through = OperationIndex(0);
         pod.is_emptied = pod.kept_through > OperationIndex(0);
         self.parking_checkers.remove(&number);

@@ -13,7 +13,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::VoteResponse;
 use raftlog_replicate_log::{
-    ConsumersControl, ExecutorSnapshotDescriptor, ReplicatorStartAction, ToReplicator, unpack_feed,
+    ConsumersControl, ExecutorSnapshotDescriptor, ReplicatorStartAction, ToReplicator,
 };
 use raftlog_storage::DiskIoOp;
 use raftlog_time::MonotonicTime;
@@ -55,6 +55,7 @@ impl SimCluster {
                 self.observe_disk(number);
                 self.observe_bounds(number);
                 self.observe_history_holders(number);
+                self.observe_whole_history(number);
             }
             SimEvent::Message {
                 from,
@@ -137,14 +138,12 @@ impl SimCluster {
         self.settle(number);
     }
 
-    /// Reports the wall clock to a node, unless it is of the earlier version, whose messages have none.
+    /// Reports the wall clock to a node.
     pub(super) fn report_wall_clock(&mut self, number: NodeNumber) {
         let now = self.pod_time(number);
         let wall_clock = self.wall_clocks.local_time(number, self.now);
         let pod = self.pod(number);
-        if let Some(process) = &mut pod.node
-            && pod.supports.max() >= FeatureLevel::ATTRIBUTES
-        {
+        if let Some(process) = &mut pod.node {
             process.node.handle(now, NodeInput::WallClock(wall_clock));
         }
     }
@@ -226,7 +225,6 @@ impl SimCluster {
             process.node.handle(
                 now,
                 NodeInput::Submit(raftlog_core::ProposalBatch {
-                    needs_attributes: true,
                     ..raftlog_core::ProposalBatch::of(request)
                 }),
             );
@@ -236,6 +234,7 @@ impl SimCluster {
     pub(super) fn handle_node_output(&mut self, number: NodeNumber, output: NodeOutput) {
         match output {
             NodeOutput::Disk(id, op) => {
+                self.observe_history_start(number, &op);
                 match &op {
                     DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } => {
                         self.count(CoveragePoint::EntriesReadBack);
@@ -488,40 +487,10 @@ impl SimCluster {
             ReplicatorStreamCloseReason::Close { .. } if self.pods[&number].forged.is_some() => {
                 self.close_stream(number);
             }
-            ReplicatorStreamCloseReason::Close { .. } if self.has_outdated_replicator(number) => {
-                self.count(CoveragePoint::ReplicatorTooOld);
-                self.close_stream(number);
-                self.upgrade_soon(number);
-            }
             ReplicatorStreamCloseReason::Close { why } => {
                 let what = format!("node {number} closes the stream to its replicator: {why}");
                 self.record_check(violation("node and replicator agree", what));
             }
-        }
-    }
-
-    fn has_outdated_replicator(&self, number: NodeNumber) -> bool {
-        let pod = &self.pods[&number];
-        let raft = pod.node.as_ref().and_then(|process| process.node.raft());
-        raft.is_some_and(|raft| raft.feature_level() > pod.replicator_level)
-    }
-
-    /// Checks that a replicator of the earlier version gets no attributes, which it would drop.
-    fn check_version(&mut self, number: NodeNumber, message: &ToReplicator) {
-        let has_attributes = match message {
-            ToReplicator::Feed { operations, .. } => {
-                operations.last().is_some_and(|last| last.attributes.is_some())
-            }
-            ToReplicator::Start {
-                action: ReplicatorStartAction::Restore(of),
-                ..
-            } => of.position.attributes_hash != 0,
-            _ => false,
-        };
-        let pod = &self.pods[&number];
-        if has_attributes && pod.stream.id.is_some() && pod.replicator_level < FeatureLevel::ATTRIBUTES {
-            let what = format!("node {number} sends attributes to a replicator of the earlier version");
-            self.record_check(violation("the version supports the feature level", what));
         }
     }
 
@@ -539,26 +508,28 @@ impl SimCluster {
         if let ToReplicator::Copied(operations) = &message {
             self.check_copied(number, operations);
         }
-        let mut request = message.encode();
-        if self.pods[&number].replicator_level < FeatureLevel::LATEST {
-            unpack_feed(&mut request);
-        }
-        let message = match ToReplicator::decode(request) {
+        let message = match ToReplicator::decode(message.encode()) {
             Ok(message) => message,
             Err(malformed) => return self.record_check(malformed_message(number, malformed)),
         };
         if let ToReplicator::Start {
             action:
-                ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
-                | ReplicatorStartAction::BeginAfter(position),
+                action @ (ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
+                | ReplicatorStartAction::BeginAfter(position)),
             ..
         } = &message
         {
             let verdict = self.invariants.restores(number, position.index);
             self.record_check(verdict);
-            self.check_snapshot(*position);
+            if matches!(action, ReplicatorStartAction::Restore(_)) {
+                self.check_snapshot(*position);
+            }
+            self.record_check(
+                self.invariants
+                    .submissions
+                    .position_at(position.index, position.attributes_hash),
+            );
         }
-        self.check_version(number, &message);
         match &message {
             ToReplicator::Start { action, .. } => self.count(match action {
                 ReplicatorStartAction::ResumeFrom(_) => CoveragePoint::Resumed,
@@ -567,6 +538,7 @@ impl SimCluster {
                 ReplicatorStartAction::Restore(_) => CoveragePoint::Restored,
                 ReplicatorStartAction::BeginAfter(_) => CoveragePoint::CopyBeginsLater,
             }),
+            ToReplicator::StateSnapshot(index) => self.observe_state_snapshot(number, *index),
             ToReplicator::TakeSnapshot { .. } => self.count(CoveragePoint::SnapshotOrdered),
             ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorStreamEvent::RestoreTaken),
             ToReplicator::Consumers(ConsumersControl::Load(_)) => {
@@ -580,7 +552,7 @@ impl SimCluster {
             ToReplicator::Feed { .. }
             | ToReplicator::Copied(_)
             | ToReplicator::SealHistory { .. }
-            | ToReplicator::RejectOldArchivers
+            | ToReplicator::FeatureLevel(_)
             | ToReplicator::Cutoffs(_)
             | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }

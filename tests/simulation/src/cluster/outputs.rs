@@ -1,7 +1,6 @@
 //! The outputs of state machines, on their way to the replicator.
 
 use raftlog_executors::ExecutorEvent;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_replicate_log::StateMachineOutputBatch;
 use raftlog_replicator::core::ReplicatorCoreEvent;
@@ -35,7 +34,7 @@ impl SimCluster {
 
     /// An output that has to be committed before the run may end.
     pub(super) fn awaited_output(&self) -> Option<u64> {
-        if !self.options.outputs || self.latest_raft()?.committed_feature_level() < FeatureLevel::OUTPUTS {
+        if !self.options.outputs {
             return None;
         }
         let members = self.live_pods.iter().filter(|&&number| self.belongs(number));

@@ -51,6 +51,11 @@ impl SimParkingExecutor {
     }
 }
 
+/// The real executors deliver neither holes nor the server's own operations.
+fn is_passed_over(operation: &LogOperation) -> bool {
+    operation.is_hole() || operation.subject().starts_with('$')
+}
+
 impl SimCluster {
     fn parking_checker(&mut self, number: NodeNumber) -> &mut ParkingInvariantChecker {
         let owner = if self.options.execute_on_leader { 0 } else { number };
@@ -255,6 +260,7 @@ impl SimCluster {
         operation: &LogOperation,
     ) -> Option<SchedulerParkingChange> {
         if !self.options.parks
+            || is_passed_over(operation)
             || self.pods[&number]
                 .parking_executor
                 .as_ref()?
@@ -282,6 +288,9 @@ impl SimCluster {
             return None;
         }
         let (operation, _) = self.pods[&number].executing.back()?.clone();
+        if is_passed_over(&operation) {
+            return None;
+        }
         self.park(number, &operation)
     }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadIndexCounts, ReplicatorStreamEvent, SnapshotPolicy};
-use raftlog_executors::{ExecutionConfig, ExecutorKind, ExecutorPlacement};
+use raftlog_executors::{ExecutionConfig, ExecutorPlacement};
 use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicate_log::{ConsumersControl, NodeHandshake, PROTOCOL_VERSION};
+use raftlog_replicate_log::{ConsumersControl, NodeHandshake};
 use raftlog_replicator::core::{
     ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEvent, ReplicatorStreamId,
 };
@@ -99,6 +99,7 @@ impl SimCluster {
                     )
                 });
                 self.members.insert(member, number);
+                self.read_history_start(number);
                 let supports = self.pods[&number].supports;
                 self.invariants.runs_version(member, supports);
                 let is_aware = match corruption {
@@ -143,6 +144,7 @@ impl SimCluster {
             peer_address: address(number),
             client_address: address(number),
             initial_peers: peers.map(|number| (number, address(number))).collect(),
+            formation_wait: Duration::ZERO,
             was_removed: self.pods[&number].removed.is_some(),
             election_timeout_min: timeout,
             election_timeout_max: if self.options.narrow_timeouts {
@@ -158,18 +160,22 @@ impl SimCluster {
             lease_reads: self.options.lease_reads,
             supports: self.pods[&number].supports,
             limits: self.options.bounds,
-            feature_level_delay: self.options.feature_level_delay,
             bootstrap_wait: self.options.founding_wait,
-            expiry: self.expiry_policy(),
-            retain_all: self.pods[&number].retaining.contains(&PodProcessKind::Node),
+            // A version below the level of expiry has no rules.
+            expiry: if self.pods[&number].supports.max() >= FeatureLevel::EXPIRY {
+                self.expiry_policy()
+            } else {
+                raftlog_core::ExpiryPolicy::default()
+            },
+            retain_all: self.pods[&number].retain_all.contains(&PodProcessKind::Node),
         }
     }
 
     /// Whether `why` is the error of a node whose version is too old for its cluster or its directory.
     pub(super) fn is_too_old(&mut self, number: NodeNumber, why: &str) -> bool {
         let supports = self.pods[&number].supports;
-        // A cluster that keeps its history stays at the lower of these levels until a command raises it.
-        let levels = [FeatureLevel::AUTOMATIC_WITH_HISTORY, FeatureLevel::LATEST];
+        // An upgraded cluster stays at the lower of these levels until a command raises it.
+        let levels = [FeatureLevel::SERVED_MIN, FeatureLevel::LATEST];
         let mut rejections = levels.into_iter().filter_map(|level| supports.check(level).err());
         let is_too_old = rejections.any(|rejection| why.contains(&rejection.to_string()));
         if is_too_old {
@@ -220,25 +226,11 @@ impl SimCluster {
 
     pub(super) fn replicator_config(&self, number: NodeNumber) -> ReplicatorCoreConfig {
         let bytes_max = self.options.replicator_bytes_max;
-        // Little is kept for clients, so that logs are compacted.
-        let (trailing_bytes, segment_bytes) = match self.options.history {
-            SimRetentionMode::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),
-            SimRetentionMode::All => (Some(0), None),
-            SimRetentionMode::Long => (Some(self.options.volume_bytes / 16), None),
-        };
-        let retain_all = self.pods[&number].retaining.contains(&PodProcessKind::Replicator);
+        let pod = &self.pods[&number];
+        let segment_bytes = (self.options.history == SimRetentionMode::Short).then_some(SHORT_SEGMENT_BYTES);
         let chunk_operations = self.options.chunk_operations;
         let executing_operations_max = self.options.executing_max;
         let parks = self.options.parks;
-        let executor = if self.options.state_machine {
-            ExecutorKind::StateMachine
-        } else if parks {
-            ExecutorKind::Http
-        } else if self.options.erases {
-            ExecutorKind::None
-        } else {
-            ExecutorKind::Log
-        };
         let execute_on = if self.options.execute_on_leader {
             ExecutorPlacement::Leader
         } else {
@@ -248,21 +240,23 @@ impl SimCluster {
             log: ReplicatorLogConfig {
                 cache_bytes: bytes_max / 2,
                 unpersisted_bytes_max: bytes_max,
-                trailing_bytes,
+                cap: pod.cap,
+                trailing_bytes: Some(self.options.volume_bytes / 16),
                 segment_bytes,
                 chunk_operations,
-                retain_all,
                 // So that small files with parked operations are rewritten.
                 write_bytes: if parks { bytes_max.min(1 << 20) } else { 1 << 20 },
                 ..ReplicatorLogConfig::new(number)
             },
             execution: ExecutionConfig {
                 execute_on,
-                executor,
+                executor: self.options.executor(),
                 executing_operations_max,
                 parks,
                 ..ExecutionConfig::new(number)
             },
+            retain_all: pod.retain_all.contains(&PodProcessKind::Replicator),
+            starts_from_snapshot: !self.options.replays,
             // The other runs test the flow control of the stream.
             deferred_bytes_max: if self.options.expires { 64 << 20 } else { 0 },
             ..ReplicatorCoreConfig::new(number)
@@ -394,7 +388,6 @@ impl SimCluster {
             member_id: process.node.member_id(),
             node: number,
             parent: None,
-            protocol_version: PROTOCOL_VERSION,
             log_start: None,
         };
         let hello = match NodeHandshake::decode(&hello.encode()) {
@@ -416,15 +409,11 @@ impl SimCluster {
             let outputs = pod
                 .node
                 .as_mut()
-                .map(|process| process.node.outputs(now))
-                .unwrap_or_default();
-            let effects = pod
-                .replicator
-                .as_mut()
-                .map(ReplicatorCore::effects)
-                .unwrap_or_default();
+                .map_or_default(|process| process.node.outputs(now));
+            let effects = pod.replicator.as_mut().map_or_default(ReplicatorCore::effects);
             self.observe(number);
             self.observe_history(number);
+            self.observe_replicator_log(number);
             if outputs.is_empty() && effects.is_empty() {
                 break;
             }

@@ -6,15 +6,16 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use raftlog_consumers::schedules::{ScheduleWalkLimits, ScheduleWalker};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorStreamEvent};
-use raftlog_executors::ExecutorSnapshotState;
+use raftlog_executors::{ExecutorKind, ExecutorSnapshotState};
 use raftlog_history::{HistoryForkPoint, RecoveryReexecutionPolicy, keep_shared};
 use raftlog_planted::{Bug, planted_bug, with_bug, without_bug};
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
+use raftlog_replicate_log::schedule_batch::DueScheduleBatchOutcome;
 use raftlog_replicate_log::{
-    ExecutorSnapshotDescriptor, FromReplicator, LogOperation, NodeHandshake, PROTOCOL_VERSION, SnapshotChunk,
+    ConsumersControl, ExecutorSnapshotDescriptor, FromReplicator, LogOperation, NodeHandshake, SnapshotChunk,
     ToReplicator,
 };
 use raftlog_replicator::core::{
@@ -51,6 +52,8 @@ pub(super) struct SimRecoveredMember {
     config: ReplicatorCoreConfig,
     pub(super) replicator: ReplicatorCore,
     pub(super) walker: ScheduleWalker,
+    /// What the node has reported to the walker.
+    pub(super) schedule_reports: Vec<DueScheduleBatchOutcome>,
     replicator_disk: MemoryDisk,
     stream: ReplicatorStreamId,
     pub(super) now: MonotonicTime,
@@ -96,7 +99,13 @@ impl SimCluster {
             supports: FeatureLevelRange::default(),
             ..self.node_config(number)
         };
-        let config = self.replicator_config(number);
+        let mut config = self.replicator_config(number);
+        // No state machine connects, so a restore would never end.
+        config.starts_from_snapshot = false;
+        if self.options.erases {
+            // An erasure waits for a snapshot, and that for the execution.
+            config.execution.executor = ExecutorKind::None;
+        }
         let mut pair = SimRecoveredMember {
             node: NodeCore::open(
                 node_config,
@@ -109,6 +118,7 @@ impl SimCluster {
             config,
             replicator_disk,
             walker: ScheduleWalker::new(ScheduleWalkLimits::default()),
+            schedule_reports: Vec::new(),
             stream: ReplicatorStreamId(0),
             now: self.now,
             random,
@@ -295,7 +305,6 @@ impl SimRecoveredMember {
             member_id: self.node.member_id(),
             node: self.config.log.node,
             parent: self.node.status(self.now).parent,
-            protocol_version: PROTOCOL_VERSION,
             log_start: self.node.status(self.now).log_start,
         };
         self.node
@@ -317,6 +326,9 @@ impl SimRecoveredMember {
                     let message = ToReplicator::decode(message.encode())?;
                     if let ToReplicator::Consumers(control) = &message {
                         self.walker.control(self.now, control);
+                        if let ConsumersControl::SchedulesSettled(report) = control {
+                            self.schedule_reports.push(*report);
+                        }
                     }
                     self.replicator
                         .handle(ReplicatorCoreEvent::Received { stream, message });

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use raftlog_core::ReplicatorStreamEvent;
 use raftlog_executors::scheduler::SchedulerParkingChange;
 use raftlog_executors::{ExecutorDiagnosticEvent, ExecutorEvent, ExecutorOperationBatch, ExecutorRequest};
-use raftlog_history::{ErasureChunkSearch, LogStorageNotice};
+use raftlog_history::{ErasureChunkSearch, LogStorageNotice, OperationFetchError};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
-    FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorPosition, ToReplicator,
+    FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ToReplicator,
 };
 use raftlog_replicator::core::{
     NodeStreamRejection, OperationFetchId, ReadIndexId, ReplicatorCoreEffect, ReplicatorCoreEvent,
@@ -26,7 +26,6 @@ use crate::coverage::CoveragePoint;
 use crate::disk::{SimDiskCompletion, is_chunk};
 use crate::event::{SimEvent, SimEventTarget};
 use crate::leader_execution::ObservedExecutionProgress;
-use crate::options::SimRetentionMode;
 use crate::violation::malformed_message;
 
 impl SimCluster {
@@ -116,6 +115,7 @@ impl SimCluster {
                 .learns_leadership(number, life, leads, execute_after);
             self.record_check(verdict);
         }
+        self.observe_execution_start(number, &said);
         if let Some(replicator) = &mut self.pod(number).replicator {
             replicator.handle(ReplicatorCoreEvent::Received {
                 stream,
@@ -133,15 +133,6 @@ impl SimCluster {
             ReplicatorCoreEffect::Compress(work) => self.finish_soon(number, SimEvent::Compress(work)),
             ReplicatorCoreEffect::Search(search) => self.search_soon(number, search),
             ReplicatorCoreEffect::Position(stream, position) => {
-                let pod = &self.pods[&number];
-                let feature_level = position.feature_level.min(pod.replicator_level);
-                if let Some(member) = pod.member {
-                    self.invariants.runs_replicator(member, feature_level);
-                }
-                let position = ReplicatorPosition {
-                    feature_level,
-                    ..position
-                };
                 self.send_to_node(number, stream, FromReplicator::Position(position));
                 self.send_executor_status(number);
             }
@@ -179,12 +170,15 @@ impl SimCluster {
             }
             ReplicatorCoreEffect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
             ReplicatorCoreEffect::Fetched { id, result, commit } => {
-                self.fetched(number, id, result.unwrap_or_default(), commit);
+                self.fetched(number, id, result, commit);
             }
             ReplicatorCoreEffect::Close(
                 stream,
-                NodeStreamRejection::NeedsState(_) | NodeStreamRejection::NotRestored { .. },
+                NodeStreamRejection::NeedsState(_)
+                | NodeStreamRejection::NeedsSnapshot { .. }
+                | NodeStreamRejection::NotRestored { .. },
             ) => {
+                self.count_needed_snapshot(number);
                 if self.pods[&number].stream.id == Some(stream) {
                     self.close_stream(number);
                 }
@@ -326,8 +320,11 @@ impl SimCluster {
         let (Some(first), Some(last)) = (operations.first(), operations.last()) else {
             return;
         };
-        let first = first.index;
+        let first = first.first_index();
         let last = last.index;
+        self.check_execution_start(number, first);
+        self.check_holes(number, &operations);
+        let part = operations[self.random.random_range(0..operations.len())].index;
         if self.options.execute_on_leader {
             let verdict = self.invariants.dispatched(number, leader_term, first, last);
             self.record_check(verdict);
@@ -337,12 +334,11 @@ impl SimCluster {
         let given = operations.into_iter().map(|operation| (operation, leader_term));
         self.pod(number).executing.extend(given);
         if first == OperationIndex(1)
-            && self.options.history == SimRetentionMode::All
+            && self.pods[&number].cap.is_none()
             && self.invariants.executed_through(number) > last
         {
             self.count(CoveragePoint::HistoryRefilled);
         }
-        let part = OperationIndex(self.random.random_range(first.0..=last.0));
         if self.invariants.submissions.continues(part) && part < last {
             self.count(CoveragePoint::ExecutedPart);
             self.report_soon(number, part, takes / 4);
@@ -412,14 +408,20 @@ impl SimCluster {
             } else {
                 CoveragePoint::Executed
             });
-            let index = operation.index;
-            let data = &operation.data;
-            let verdict = match leader_term {
-                Some(term) => self.invariants.executed_on_leader(number, term, index, data),
-                None => self.invariants.executed(number, life, index, data),
-            };
-            self.record_check(verdict);
-            self.check_attributes(&operation);
+            if operation.is_hole() {
+                self.count(CoveragePoint::HolePassedOver);
+            }
+            self.record_check(self.invariants.kept(&operation));
+            for index in operation.first_index().through(operation.index) {
+                // A tombstone or a hole takes the turn of the operations that it stands for.
+                let original = self.invariants.operation(index);
+                let data = original.map_or_default(|original| original.data.clone());
+                let verdict = match leader_term {
+                    Some(term) => self.invariants.executed_on_leader(number, term, index, &data),
+                    None => self.invariants.executed(number, life, index, &data),
+                };
+                self.record_check(verdict);
+            }
             changes.extend(self.decide(number, &operation));
         }
         changes
@@ -436,7 +438,7 @@ impl SimCluster {
         let OperationPosition { index, term, .. } = executed;
         let result = if self.options.state_machine {
             self.query_machine(number, index)
-        } else if self.options.erases {
+        } else if !self.options.has_executor {
             // Without an executor, every committed operation counts as executed.
             Ok(Bytes::new())
         } else {
@@ -474,17 +476,18 @@ impl SimCluster {
         &mut self,
         number: NodeNumber,
         id: OperationFetchId,
-        operations: Vec<LogOperation>,
+        result: Result<Vec<LogOperation>, OperationFetchError>,
         commit: OperationIndex,
     ) {
-        if self.options.erases {
-            self.check_masked(&operations, commit);
-            self.check_holes(number, &operations);
+        let operations = result.as_deref().unwrap_or_default();
+        if self.options.has_server_operations() {
+            self.check_masked(operations, commit);
+            self.check_holes(number, operations);
         }
         if id.0 >= FIRST_FETCH {
-            self.fetched_for_consumers(id, &operations);
+            self.fetched_for_consumers(id, operations);
         } else if id.0 > COPY_FETCHES_AFTER {
-            self.fetched_for_copy(number, id, operations);
+            self.fetched_for_copy(number, id, result);
         } else if let Some(operation) = operations
             .first()
             .filter(|first| !first.is_erased && !first.is_hole())
@@ -512,7 +515,7 @@ impl SimCluster {
         self.trace_line(|| format!("replicator {number} stops: {why}"));
         let disk = &self.pods[&number].replicator_disk;
         if disk.has_failed || disk.is_corrupt() {
-            let would_stop_again = disk.is_corrupt() && self.options.history == SimRetentionMode::All;
+            let would_stop_again = disk.is_corrupt();
             self.count(CoveragePoint::ReplicatorStopped);
             self.kill_replicator(number, false);
             // It checks old segments only after its start.

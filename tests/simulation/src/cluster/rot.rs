@@ -117,7 +117,7 @@ fn last_batch(disk: &MemoryDisk) -> Option<(DataFileName, usize, usize)> {
             continue;
         }
         let content = disk.content(file).unwrap_or_default();
-        for (at, sector) in content.chunks_exact(SECTOR_BYTES).enumerate() {
+        for (at, sector) in content.as_chunks::<SECTOR_BYTES>().0.iter().enumerate() {
             let stamp = sector
                 .get(..STAMP_BYTES)
                 .and_then(number)

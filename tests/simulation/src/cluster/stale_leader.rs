@@ -11,7 +11,7 @@ use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
 use super::SimCluster;
-use super::administrator::SimRetainAllPhase;
+use super::administrator::SimAdminPhase;
 use super::processes::PodProcessKind;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget, StaleLeaderFaultPhase};
@@ -146,7 +146,7 @@ impl SimCluster {
 
     /// Whether clients submit no new operations.
     pub(super) fn are_clients_quiet(&self) -> bool {
-        self.admin_phase == SimRetainAllPhase::CatchingUp
+        self.admin_phase == SimAdminPhase::CatchingUp
             || self.stale_leader.as_ref().is_some_and(|ambush| ambush.is_quiet)
     }
 

@@ -1,65 +1,55 @@
-//! Upgrades and rollbacks. The earlier version of a node or a replicator is the current code, limited to feature level 1.
+//! Upgrades and rollbacks. The earlier version of a pod is the current code, limited to a lower feature level.
 
 use std::time::Duration;
 
+use raftlog_application::RaftReplica;
 use raftlog_core::NodeInput;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::RaftMember;
-use rand::RngExt;
 use rand::seq::IteratorRandom as _;
 
 use super::SimCluster;
-use super::administrator::SimRetainAllPhase;
+use super::administrator::SimAdminPhase;
 use super::processes::PodProcessKind;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
 use crate::fault::SimFault;
-use crate::options::SimRetentionMode;
 
 impl SimCluster {
-    /// Upgrades processes of a pod, or sometimes rolls back those of the victim.
+    /// Upgrades a pod, or sometimes rolls back the victim. Once all are upgraded, it asks for the raise of the level.
     pub(super) fn change_version(&mut self, victim: NodeNumber) {
         let outdated = self.pods.iter().filter(|(_, pod)| !pod.is_current());
         let outdated = outdated.map(|(&number, _)| number).choose(&mut self.random);
         let (number, level) = match outdated {
-            _ if self.one_in(6) => (victim, FeatureLevel::FIRST),
+            _ if self.one_in(6) => (victim, FeatureLevel::SERVED_MIN),
             Some(number) => (number, FeatureLevel::LATEST),
-            None => return self.end_level_delay(victim),
+            None => return self.request_raise(self.leader().unwrap_or(victim)),
         };
-        let which = self.random.random_range(0..4);
-        if which != 0 {
-            self.install(number, PodProcessKind::Node, level);
-        }
-        if which != 1 {
-            self.install(number, PodProcessKind::Replicator, level);
-        }
+        self.install(number, level);
     }
 
-    /// Restarts a process with the version that supports levels up to `level`, unless it already runs it.
-    pub(super) fn install(&mut self, number: NodeNumber, process: PodProcessKind, level: FeatureLevel) {
+    /// Restarts a pod with the version that supports levels up to `level`, unless it already runs it.
+    pub(super) fn install(&mut self, number: NodeNumber, level: FeatureLevel) {
         let pod = self.pod(number);
-        match process {
-            PodProcessKind::Node if pod.supports.max() != level => {
-                pod.supports =
-                    FeatureLevelRange::new(FeatureLevel::FIRST, level).expect("no level is below the first");
-                self.kill_node(number, false);
-            }
-            PodProcessKind::Replicator if pod.replicator_level != level => {
-                pod.replicator_level = level;
-                self.kill_replicator(number, false);
-            }
-            _ => return,
+        if pod.supports.max() == level {
+            return;
         }
+        pod.supports =
+            FeatureLevelRange::new(FeatureLevel::FIRST, level).expect("no level is below the first");
+        self.kill_node(number, false);
+        self.kill_replicator(number, false);
         self.count(if level == FeatureLevel::LATEST {
             CoveragePoint::Upgraded
         } else {
             CoveragePoint::RolledBack
         });
         self.trace_line(|| {
-            format!("{process:?} {number} restarts with a version that supports feature level {level}")
+            format!("pod {number} restarts with a version that supports feature level {level}")
         });
-        self.start_one_soon(number, process, Duration::from_secs(1));
+        for process in [PodProcessKind::Node, PodProcessKind::Replicator] {
+            self.start_one_soon(number, process, Duration::from_secs(1));
+        }
     }
 
     /// Schedules the upgrade of a pod that is too old for its cluster.
@@ -69,7 +59,32 @@ impl SimCluster {
             .add(at, SimEventTarget::Pod(number), SimEvent::Upgrade);
     }
 
-    fn end_level_delay(&mut self, number: NodeNumber) {
+    /// Whether the cluster's level allows schedules and expiry with the executor of this run.
+    pub(super) fn has_level_for_executor(&self, raft: &RaftReplica) -> bool {
+        !self.options.has_executor || raft.committed_feature_level() >= FeatureLevel::ANY_EXECUTOR
+    }
+
+    /// A cluster whose founders were late begins at level 6, and needs a command.
+    pub(super) fn raise_for_executor(&mut self) {
+        if let Some(leader) = self
+            .leader()
+            .filter(|_| self.options.expires || self.options.schedules)
+            && !self.allows_schedules(leader)
+        {
+            self.command(leader, NodeInput::RaiseFeatureLevel);
+        }
+    }
+
+    /// Whether the service of a node would accept a schedule, as far as versions are concerned.
+    pub(super) fn allows_schedules(&self, number: NodeNumber) -> bool {
+        let raft = self.pods[&number]
+            .node
+            .as_ref()
+            .and_then(|process| process.node.raft());
+        raft.is_some_and(|raft| self.has_level_for_executor(raft))
+    }
+
+    fn request_raise(&mut self, number: NodeNumber) {
         let now = self.pod_time(number);
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(now, NodeInput::RaiseFeatureLevel);
@@ -90,8 +105,7 @@ impl SimCluster {
             self.event_queue
                 .add(self.now, SimEventTarget::Pod(late), SimEvent::RollBack);
         }
-        if !self.options.faults.is_empty() && self.admin_phase == SimRetainAllPhase::Faults && self.one_in(3)
-        {
+        if !self.options.faults.is_empty() && self.admin_phase == SimAdminPhase::Faults && self.one_in(3) {
             // Isolated before the entry is sent, so that the next leader appends another entry at its index.
             self.isolate(number, self.options.election_timeout * 6);
         } else {
@@ -105,13 +119,8 @@ impl SimCluster {
             let pod = &self.pods[&member.node];
             self.live_pods.contains(&member.node) && pod.member == Some(member.id) && pod.is_current()
         };
-        let automatic = if self.options.history == SimRetentionMode::All {
-            FeatureLevel::AUTOMATIC_WITH_HISTORY
-        } else {
-            FeatureLevel::LATEST
-        };
         self.latest_raft().is_some_and(|raft| {
-            raft.committed_feature_level() < automatic && raft.configuration().members().iter().all(is_ready)
+            !raft.has_served_level() && raft.configuration().members().iter().all(is_ready)
         })
     }
 }

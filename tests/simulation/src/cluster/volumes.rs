@@ -1,4 +1,4 @@
-//! The free space of volumes, in runs that keep all operations. In [`SimRetainAllScenario::Crowd`](crate::SimRetainAllScenario::Crowd), the two disks of a pod share
+//! The free space of volumes, in runs that begin or end without a cap. In [`SimAdminScenario::Crowd`](crate::SimAdminScenario::Crowd), the two disks of a pod share
 //! one volume.
 
 use std::time::Duration;

@@ -337,12 +337,8 @@ impl SimCluster {
             Err(ProposalRejection::ConditionFailed { .. }) if !gives_up && !has_healed => {
                 self.begin_submission(writer, sequence);
             }
-            // These may last for the rest of the run.
-            Err(
-                ProposalRejection::FeatureUnavailable(..)
-                | ProposalRejection::SchedulesGated(_)
-                | ProposalRejection::KeysFull,
-            ) if gives_up => {}
+            // This may last for the rest of the run.
+            Err(ProposalRejection::KeysFull) if gives_up => {}
             Ok(_)
             | Err(
                 ProposalRejection::ConditionFailed { .. }

@@ -11,7 +11,7 @@ use crate::violation::{InvariantResult, check_invariant};
 
 /// A queue is a suspect, which may have a poison message, after this many expiries in a row.
 const SUSPECT_EXPIRIES: u32 = 2;
-/// From feature level 5 on, a wait of at least this length is stored.
+/// A wait of at least this length is stored.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl ConsumerQueueFailureModel {
     /// The failures that a new leader knows from a row that was checked.
     pub(super) fn of(moment: SimClockReading, row: &StoredQueueRow) -> Self {
         let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| NackDelay {
-            until: moment.now + (wait.until - log_time),
+            until: moment.now + (moment.corrections.end_of_wait(wait.until) - log_time),
             stored_until: Some(wait.until),
             next_counts: (wait.postponements > 0).then_some(LeaseAttemptCounts {
                 attempt: row.attempts + 1,

@@ -10,8 +10,8 @@
 //!
 //! A lease has to have the oldest operations of its queue that are not done, without a gap. So first deliveries are in log order.
 //!
-//! A planned handover repeats nothing, because its last checkpoint has to agree with the models of all consumers. From feature level 5 on,
-//! that includes their running [leases], which the models of the next epoch continue.
+//! A planned handover repeats nothing, because its last checkpoint has to agree with the models of all consumers.
+//! That includes their running [leases], which the models of the next epoch continue.
 
 mod clients;
 mod erasure;
@@ -36,6 +36,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{ConsumerRejection, Response};
@@ -52,13 +53,14 @@ use subjects::SubjectIndexModel;
 use crate::coverage::{CoveragePoint, SimCoverage};
 use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
-/// The clock time of a replicator, and from feature level 5 on the log time.
+/// The clock time of a replicator, and during an epoch the log time.
 #[derive(Debug, Clone, Copy)]
 struct SimClockReading {
     now: MonotonicTime,
     log_time: Option<UnixMicros>,
     /// The log time as the node has last reported it.
     reported: Option<UnixMicros>,
+    corrections: ClockCorrections,
 }
 
 /// A checkpoint that a core has sent.

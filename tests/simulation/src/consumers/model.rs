@@ -83,7 +83,7 @@ impl ConsumerModel {
         self.leases.check(stored)
     }
 
-    /// Checks what the last checkpoint leaves to the next leader from feature level 5 on.
+    /// Checks what the last checkpoint leaves to the next leader.
     pub(super) fn check_handover(&self, stored: &StoredConsumer) -> InvariantResult {
         self.leases.check_handover(stored)?;
         self.workers.check_handover(stored, self.progress.filter())

@@ -43,7 +43,7 @@ impl DeliveryScheduleModel {
         if self.delay.is_zero() {
             return u64::MAX;
         }
-        log.last_with_time(|time| Some(time + self.delay) <= moment.reported)
+        log.last_with_time(|time| Some(moment.corrections.time_at_age(time, self.delay)) <= moment.reported)
             .0
     }
 

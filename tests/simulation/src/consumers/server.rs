@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::table::ReplicatedKvTable;
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{
@@ -48,8 +49,6 @@ struct PendingConsumerCallModel {
     redelivery: Option<ObservedRedelivery>,
     /// It has changed what is stored.
     is_command: bool,
-    /// It needs a higher feature level.
-    is_unavailable: bool,
     /// The last checkpoint of the first round since then that has its consumer.
     checkpoint: Option<u64>,
 }
@@ -90,8 +89,9 @@ pub(crate) struct ConsumerCoreWithOracle {
     limits: ConsumerLimits,
     loaded: ReplicatedKvTable,
     epoch: ConsumerEpochModel,
-    /// The node's latest report of the log time, and when it came. `None` below feature level 5.
+    /// The node's latest report of the log time, and when it came. `None` between epochs.
     log_time: Option<(UnixMicros, MonotonicTime)>,
+    corrections: ClockCorrections,
     calls: BTreeMap<ConsumerCallId, PendingConsumerCallModel>,
     last_call: u64,
     /// Reads that have not begun.
@@ -107,6 +107,7 @@ impl ConsumerCoreWithOracle {
             loaded: ReplicatedKvTable::default(),
             epoch: ConsumerEpochModel::default(),
             log_time: None,
+            corrections: ClockCorrections::default(),
             calls: BTreeMap::new(),
             last_call: 0,
             reads: Vec::new(),
@@ -129,11 +130,12 @@ impl ConsumerCoreWithOracle {
             now,
             log_time,
             reported,
+            corrections: self.corrections,
         }
     }
 
     fn begin_handover(&mut self) {
-        if self.core.is_serving() && self.log_time.is_some() {
+        if self.core.is_serving() {
             self.epoch.handover = ConsumerHandoverModelPhase::Begun;
         }
     }
@@ -206,8 +208,11 @@ impl ConsumerCoreWithOracle {
                     ..ConsumerEpochModel::default()
                 };
             }
-            ConsumersControl::End => (self.loaded, self.epoch, self.log_time) = Default::default(),
-            ConsumersControl::LogTime(time, _) => self.log_time = Some((*time, now)),
+            ConsumersControl::End => {
+                (self.loaded, self.epoch, self.log_time, self.corrections) = Default::default();
+            }
+            ConsumersControl::ClockCorrections(corrections) => self.corrections = **corrections,
+            ConsumersControl::LogTime(time) => self.log_time = Some((*time, now)),
             ConsumersControl::Full(is_full) => {
                 if *is_full {
                     world.coverage.count(CoveragePoint::CheckpointsPaused);
@@ -255,7 +260,6 @@ impl ConsumerCoreWithOracle {
                 ..stored
             })
         };
-        let is_unavailable = self.log_time.is_none() && needs_level_5(&client_call.request);
         let call = ConsumerApiCall {
             caller: ConsumerCaller {
                 admin: true,
@@ -264,12 +268,15 @@ impl ConsumerCoreWithOracle {
             request: client_call.request.clone(),
             commit,
             time: UnixMicros(now.0),
-            start: Some(Ok(first)),
+            start: Some(Ok(match &client_call.request {
+                Request::Redeliver(request) => OperationIndex(request.from_index),
+                _ => first,
+            })),
         };
         let before = peek(&self.core);
         self.core.call(now, id, call);
         let after = peek(&self.core);
-        if is_of_owner && self.core.is_serving() && !is_unavailable {
+        if is_of_owner && self.core.is_serving() {
             let start = match start_of(&client_call.request) {
                 Some(At::Index(index)) => index,
                 Some(At::First(_)) => first.min(commit + 1).0,
@@ -311,7 +318,6 @@ impl ConsumerCoreWithOracle {
             subject_states: Vec::new(),
             redelivery,
             is_command: before != after,
-            is_unavailable,
             checkpoint: None,
             client_call,
         };
@@ -742,7 +748,7 @@ impl ConsumerCoreWithOracle {
             check_invariant(
                 self.epoch.handover != ConsumerHandoverModelPhase::NotBegun
                     || stored.is_none_or(|stored| stored.leases.is_empty()),
-                "only a handover at feature level 5 leaves leases in the table",
+                "only a handover leaves leases in the table",
                 || format!("{stored:?}"),
             )?;
         }
@@ -877,9 +883,6 @@ impl ConsumerCoreWithOracle {
             (Err(ConsumerRejection::Busy(_)), ..) if self.epoch.is_full => {
                 world.coverage.count(CoveragePoint::CommandRejectedFull);
             }
-            (Err(ConsumerRejection::FeatureUnavailable(_)), ..) if asked.is_unavailable => {
-                world.coverage.count(CoveragePoint::SettingUnavailable);
-            }
             (Err(ConsumerRejection::LeadershipLost), ..) => {
                 world.coverage.count(CoveragePoint::CommandInterrupted);
             }
@@ -901,16 +904,6 @@ fn pulling<'a>(calls: &'a BTreeMap<ConsumerCallId, PendingConsumerCallModel>, na
             _ => None,
         });
     workers.collect()
-}
-
-fn needs_level_5(request: &Request) -> bool {
-    let Request::Declare(declare) = request else {
-        return matches!(request, Request::Pause(_));
-    };
-    let settings = declare.settings.as_ref();
-    settings.is_some_and(|settings| {
-        settings.attempt_timeout_milliseconds() > 0 || settings.delay_milliseconds() > 0
-    })
 }
 
 fn subject_of(request: &Request) -> Option<&str> {

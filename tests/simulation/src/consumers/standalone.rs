@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
@@ -141,7 +140,6 @@ struct ConsumerSimRun {
     fault_milliseconds_max: u64,
     pace: SimConsumerCallRate,
     drops_history: bool,
-    has_log_clock: bool,
     /// The process was asked to stop.
     is_stopping: bool,
     now: MonotonicTime,
@@ -179,7 +177,6 @@ impl ConsumerSimRun {
             fault_milliseconds_max: world.clients.one_of(&[3_000, 3_000, 15_000]),
             pace: SimConsumerCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
-            has_log_clock: !world.clients.goes_wrong(3) || scenario == ConsumerSimScenario::Limited,
             is_stopping: false,
             world,
             now: MonotonicTime(0),
@@ -211,7 +208,6 @@ impl ConsumerSimRun {
         self.limits.pool_size = clients.one_of(&[5, 100, 100]);
         self.limits.round_part_bytes = clients.one_of(&[1, 1, 100]);
         self.subjects = 20;
-        self.has_log_clock = true;
         self.server = ConsumerCoreWithOracle::new(self.limits, &mut self.world);
         self
     }
@@ -233,8 +229,6 @@ impl ConsumerSimRun {
     fn run(&mut self) -> InvariantResult {
         self.run_until(FAULTS_END)?;
         self.world.clients.is_fault_free = true;
-        // Pods with a delay cannot start below that level.
-        self.has_log_clock |= self.is_managed();
         self.read_milliseconds_max = self.read_milliseconds_max.min(20);
         self.run_until(self.now + SETTLING)?;
         self.schedule(
@@ -500,10 +494,7 @@ impl ConsumerSimRun {
                 self.stop();
                 Ok(())
             }
-            8 => {
-                self.has_log_clock |= self.world.clients.goes_wrong(3);
-                self.send_log_time()
-            }
+            8 => self.send_log_time(),
             _ => self.control(ConsumersControl::Full(false)),
         }
     }
@@ -514,10 +505,7 @@ impl ConsumerSimRun {
     }
 
     fn send_log_time(&mut self) -> InvariantResult {
-        if !self.has_log_clock {
-            return Ok(());
-        }
-        self.control(ConsumersControl::LogTime(self.log_time(), FeatureGate::Open))
+        self.control(ConsumersControl::LogTime(self.log_time()))
     }
 
     fn control(&mut self, control: ConsumersControl) -> InvariantResult {

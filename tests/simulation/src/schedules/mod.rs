@@ -1,6 +1,7 @@
 //! The invariants of schedules. They follow the committed log, and use no decision of a core.
 //!
-//! 1. A schedule that is neither cancelled, replaced nor erased fires exactly once, as it was set, in order, and never early.
+//! 1. A schedule that is neither cancelled, replaced nor erased fires exactly once, as it was set, never early, and in order.
+//!    Only a schedule that a correction of the clocks has held beyond its key may be overtaken.
 //! 2. No other schedule fires.
 //! 3. No cursor or cutoff passes a pending schedule.
 
@@ -9,6 +10,7 @@ mod index;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::entry::Submission;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -16,6 +18,7 @@ use raftlog_replicate_log::schedule::{
     CURSOR_SUBJECT, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, ScheduleCursor, ScheduleKey, ScheduleRecord,
     ScheduleSetting, ScheduleTime, owning_subject,
 };
+use raftlog_replicate_log::schedule_batch::DueScheduleBatchOutcome;
 use raftlog_time::UnixMicros;
 
 use crate::coverage::{CoveragePoint, SimCoverage};
@@ -44,6 +47,10 @@ pub(crate) struct ScheduleChecker {
     cursors: BTreeMap<OperationIndex, ScheduleKey>,
     /// The setting whose marker is the last operation.
     firing: Option<OperationIndex>,
+    /// What leaders have reported to their replicators with errors of the log time.
+    corrected_reports: Vec<DueScheduleBatchOutcome>,
+    /// The last report, if its lead outlasts the run.
+    lasting_lead: Option<DueScheduleBatchOutcome>,
     pub(crate) coverage: SimCoverage,
 }
 
@@ -57,8 +64,7 @@ fn time_of(operation: &LogOperation) -> UnixMicros {
     operation
         .attributes
         .as_ref()
-        .map(|attributes| attributes.time)
-        .unwrap_or_default()
+        .map_or_default(|attributes| attributes.time)
 }
 
 fn key_of(operation: &LogOperation) -> Option<ScheduleKey> {
@@ -128,16 +134,62 @@ impl ScheduleChecker {
         }
     }
 
+    /// The oldest pending setting in this range of the log.
+    pub(crate) fn first_pending(
+        &self,
+        after: OperationIndex,
+        through: OperationIndex,
+    ) -> Option<OperationIndex> {
+        let pending = self.pending.values().map(|key| key.index);
+        pending.filter(|index| after < *index && *index <= through).min()
+    }
+
+    /// Takes what a leader has reported to its replicator.
+    pub(crate) fn note_report(&mut self, report: &DueScheduleBatchOutcome) {
+        self.lasting_lead = (report.corrections.lead.size > AWAITED_DELAY_MAX).then_some(*report);
+        if report.corrections != ClockCorrections::default() {
+            self.corrected_reports.push(*report);
+        }
+    }
+
+    fn time_as_set(&self, key: ScheduleKey) -> Option<ScheduleTime> {
+        Some(ScheduleSetting::of(self.operations.get(&key.index)?)?.time)
+    }
+
+    /// Whether some report has found the schedule due by the log time, but not after the corrections.
+    fn was_held(&self, key: ScheduleKey) -> bool {
+        let (set, time) = (self.time_at(key.index), self.time_as_set(key));
+        self.corrected_reports.iter().rev().any(|report| {
+            let due = match time {
+                Some(ScheduleTime::AfterMicros(delay)) => {
+                    report.corrections.time_at_age(set, Duration::from_micros(delay))
+                }
+                Some(ScheduleTime::AtMicros(date)) => report.corrections.time_at_date(UnixMicros(date)),
+                None => key.time,
+            };
+            (key.time..due).contains(&report.time)
+        })
+    }
+
+    /// Whether the schedule has a date that the clocks have not reached, while the log time is far ahead of them.
+    fn awaits_clocks(&self, key: ScheduleKey) -> bool {
+        self.lasting_lead.is_some_and(|report| {
+            matches!(self.time_as_set(key), Some(ScheduleTime::AtMicros(date))
+                if report.corrections.time_at_date(UnixMicros(date)) > report.time)
+        })
+    }
+
     /// A schedule that has to fire before the run may end.
     pub(crate) fn awaited(&self) -> Option<ScheduleKey> {
-        let mut pending = self.pending.values().copied();
+        let pending = self.pending.values().copied();
+        let mut pending = pending.filter(|key| !self.awaits_clocks(*key));
         pending.find(|key| key.time <= self.time_at(key.index) + AWAITED_DELAY_MAX)
     }
 
     /// The time of the last recorded operation up to this index.
     pub(crate) fn time_at(&self, index: OperationIndex) -> UnixMicros {
         let last = self.operations.range(..=index).next_back();
-        last.map(|(_, operation)| time_of(operation)).unwrap_or_default()
+        last.map_or_default(|(_, operation)| time_of(operation))
     }
 
     fn check_record(&mut self, operation: &LogOperation) -> InvariantResult {
@@ -175,7 +227,7 @@ impl ScheduleChecker {
         let overtakes = self
             .pending
             .values()
-            .any(|other| *other < key && other.index < key.index);
+            .any(|other| *other < key && other.index < key.index && !self.was_held(*other));
         check_invariant(!overtakes, "schedules fire in order", describe)
     }
 

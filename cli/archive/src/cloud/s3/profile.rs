@@ -141,7 +141,7 @@ impl AwsProfile {
         })
     }
 
-    /// The keys of the profile in the credentials file, unless it assumes a role with them. As in the AWS CLI and in version 0.1.0, they
+    /// The keys of the profile in the credentials file, unless it assumes a role with them. As in the AWS CLI, they
     /// come before other settings, whereas the SDK prefers those, and rejects both files for a mistake in any profile.
     fn keys(&self, contents: &AwsProfileFiles, profiles: Option<&ProfileSet>) -> Option<Credentials> {
         let value = |name: &str| {
@@ -257,9 +257,7 @@ fn explain(error: &CredentialsError) -> String {
         }
         _ => {
             let cause = causes(error).find_map(|cause| cause.downcast_ref::<io::Error>());
-            let cause = cause
-                .map(|cause| format!(" ({})", cause.kind()))
-                .unwrap_or_default();
+            let cause = cause.map_or_default(|cause| format!(" ({})", cause.kind()));
             format!(
                 "its credential_process, SSO session or role gives none{cause}; run the process by hand, or 'aws sso login'"
             )

@@ -26,7 +26,7 @@ Commands, with the arguments of raftctl:
   ui       Serve a web page that shows the cluster and its events
   member   List and change the members, as in `kubectl raft member NAME list`
   leader   Transfer the leadership
-  snapshot Save a backup, as in `kubectl raft snapshot NAME save - > FILE`
+  snapshot Save the state without the events, as in `kubectl raft snapshot NAME save --state-only - > FILE`
   parked   List, retry and drop parked operations, as in `kubectl raft parked NAME list`
   executor Continue an execution that has stopped, as in `kubectl raft executor NAME resume`
   consumer Create, show and manage consumers, as in `kubectl raft consumer NAME list`

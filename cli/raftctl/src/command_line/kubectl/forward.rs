@@ -52,10 +52,7 @@ impl PendingPortForward {
         let chosen = Arc::clone(&local);
         thread::spawn(move || {
             loop {
-                let ports = format!(
-                    "{}:{remote}",
-                    chosen.get().map(u16::to_string).unwrap_or_default()
-                );
+                let ports = format!("{}:{remote}", chosen.get().map_or_default(u16::to_string));
                 let kubectl = arguments.kubectl(&["port-forward", "--address=127.0.0.1", &pod, &ports]);
                 // Only the first result is awaited.
                 let failure = run(&kubectl, |port| {

@@ -148,7 +148,8 @@ fn logs(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
 fn run_in_a_pod(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     if arguments.command == "snapshot" && !["-", "-h", "--help"].iter().any(|word| arguments.has_flag(word)) {
         return Err(CliError::usage(format!(
-            "snapshot runs in a pod, without the files of this host: use `kubectl raft snapshot {} save - > FILE`",
+            "snapshot runs in a pod, without the files of this host: use `kubectl raft snapshot {} save - > FILE`, with \
+             --state-only if the events need no backup",
             arguments.cluster
         )));
     }

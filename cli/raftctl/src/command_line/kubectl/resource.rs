@@ -53,8 +53,16 @@ impl RaftClusterJson {
         }
         match anonymous {
             Some(given) => given.iter().any(|given| given == permission || given == "admin"),
-            None => !self.has_client_tls("Require"),
+            None => !self.has_client_tls("Require") && self.is_unrestricted(),
         }
+    }
+
+    /// The spec of a cluster that is open by default is that of a closed one. Only the operator knows which it is.
+    fn is_unrestricted(&self) -> bool {
+        let conditions = self.0.pointer("/status/conditions").and_then(Value::as_array);
+        let mut conditions = conditions.into_iter().flatten();
+        conditions
+            .any(|condition| condition["type"] == "AccessUnrestricted" && condition["reason"] == "NoRules")
     }
 
     /// The message of the condition `Degraded`, if that is true or has a notice. If its reason names another condition, the message of that
@@ -121,8 +129,18 @@ mod tests {
             (json!({"access": {"anonymous": ["erase"]}}), false),
             (json!({"access": {"anonymous": ["erase", "read"]}}), true),
         ] {
-            let resource = RaftClusterJson(json!({"spec": spec}));
+            let open = json!({"conditions": [{"type": "AccessUnrestricted", "reason": "NoRules"}]});
+            let resource = RaftClusterJson(json!({"spec": spec, "status": open}));
             assert_eq!(resource.allows_anonymous("erase"), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_with_only_a_name_is_closed_unless_the_operator_reports_otherwise() {
+        for (reason, expected) in [("NoRules", true), ("RulesApply", false), ("NotApplied", false)] {
+            let condition = json!({"type": "AccessUnrestricted", "reason": reason});
+            let resource = RaftClusterJson(json!({"spec": {}, "status": {"conditions": [condition]}}));
+            assert_eq!(resource.allows_anonymous("read"), expected, "{reason}");
         }
     }
 }

@@ -6,6 +6,7 @@ use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use raftlog_archive::{ArchiveLocation, restore::RestoreTarget};
 use raftlog_client::Endpoint;
+use raftlog_replicate_log::expiry::slips;
 
 use super::keep::ArchiveRetentionPeriod;
 use crate::cluster::archives::BucketFlags;
@@ -23,18 +24,18 @@ pub(crate) struct ArchiveArgs {
     /// Longest time until a committed operation is in the archive
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = interval)]
     pub(super) flush_interval: Duration,
-    /// Interval between snapshots, which make restores of state machines faster
+    /// Interval between snapshots. A restored state machine starts from one, so one also follows operations that expired unarchived
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = interval)]
     pub(super) snapshot_every: Duration,
     /// Time limit for a node to take a snapshot
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = interval)]
     pub(super) snapshot_timeout: Duration,
-    /// Delete what is not needed to restore the cluster as it was within this period, such as 30d; 6m are six minutes, and
-    /// 6months six months. Of a cluster with --retain-all, only snapshots are deleted [default: keep everything]
+    /// Delete what is not needed to restore the cluster as it was within this period, such as 30d.
+    /// Operations are deleted only if the cluster has a cap; otherwise only snapshots are [default: keep everything]
     #[arg(long, value_name = "DURATION", value_parser = keep)]
     pub(super) keep: Option<ArchiveRetentionPeriod>,
     /// Time for which the archive keeps data that 'raftctl erase' has erased, so that 'restore --ignore-erasure' can undo a mistake
-    #[arg(long, env = "RAFTCTL_ARCHIVE_ERASE_AFTER", value_name = "DURATION", default_value = "7d", value_parser = humantime::parse_duration)]
+    #[arg(long, env = "RAFTCTL_ARCHIVE_ERASE_AFTER", value_name = "DURATION", default_value = "7d", value_parser = slips::parse_age)]
     pub(super) erase_after: Duration,
     /// Address for health, status and metrics, such as [::]:8080. The archiver then tries again after every failure
     #[arg(long, value_name = "ADDRESS", conflicts_with = "once")]
@@ -110,8 +111,8 @@ pub(super) struct ArchiveRestoreArgs {
     /// Data directory to create; an existing directory must be empty
     #[arg(long, value_name = "DIRECTORY")]
     pub(super) data_dir: PathBuf,
-    /// Data directory to create for the node's replicator, which then gets the history compressed. It is used only for a cluster with
-    /// --retain-all at feature level 5, and must then be empty
+    /// Data directory to create for the node's replicator, which then gets the history compressed. It is used only for a cluster
+    /// without a cap whose history was compressed, and must then be empty
     #[arg(long, env = "RAFTCTL_REPLICATOR_DATA_DIR", value_name = "DIRECTORY")]
     pub(super) replicator_data_dir: Option<PathBuf>,
     /// Number of the node that will start with this directory
@@ -157,8 +158,10 @@ fn interval(text: &str) -> anyhow::Result<Duration> {
 }
 
 fn keep(text: &str) -> anyhow::Result<ArchiveRetentionPeriod> {
+    let period = period(text)?;
+    slips::check_age(text)?;
     Ok(ArchiveRetentionPeriod {
-        period: period(text)?,
+        period,
         text: text.split_whitespace().collect(),
     })
 }

@@ -40,14 +40,10 @@ pub(super) fn plan(restore: &ArchiveRestore<'_>, has_replicator: bool) -> String
         .enforced_erasures()
         .any(|index| index > restore.target.index)
     {
-        lines.push(
-            "Repeat the erasures after the target, so that projections and 'erase status' know them.\n"
-                .to_owned(),
-        );
+        lines.push("Repeat the erasures after the target, so that projections know them.\n".to_owned());
     }
     if changes_hashes(restore, has_replicator) {
-        lines.push("Without --replicator-data-dir, erased operations and ignored $expire operations get new hashes, so later resume tokens are refused, and consumers may get \
-             them with the data 'erased'.\n".to_owned());
+        lines.push("Without --replicator-data-dir, erased operations and ignored $expire operations get new hashes, so later resume tokens are refused.\n".to_owned());
     }
     if changes_hashes(restore, has_replicator)
         || restore.has_other_tombstones()

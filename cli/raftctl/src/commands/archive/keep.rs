@@ -1,4 +1,4 @@
-//! Says how `--keep` was read. Other backup tools take `6m` for months, and here it is minutes.
+//! Says how `--keep` was read.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl ArchiveRetentionPeriod {
         (self.period < snapshot_every).then(|| {
             format!(
                 "warning: --keep {} is {}, which is shorter than the snapshot interval of {} (--snapshot-every), so little history \
-                 remains; m stands for minutes, and six months are 183d",
+                 remains",
                 self.text,
                 in_words(self.period),
                 in_words(snapshot_every)
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn period_is_spelled_out_and_a_short_period_gets_a_warning() {
         for (text, words, is_short) in [
-            ("6m", "6 minutes", true),
+            ("6min", "6 minutes", true),
             ("1500ms", "1 second 500 milliseconds", true),
             ("24h", "1 day", false),
             ("6M", "182 days 15 hours 21 minutes 36 seconds", false),

@@ -4,17 +4,21 @@ use std::{collections::VecDeque, ops::RangeInclusive};
 
 use raftlog_archive::{
     ArchiveStore, contents::ArchiveContents, object::ArchiveObjectHeader, operations,
-    segment::ArchivedOperation,
+    schedule_count::PendingScheduleCounter, segment::ArchivedOperation,
 };
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_time::UnixMicros;
 
 use super::{args::ArchiveReadArgs, cluster};
 use crate::{
-    operation::logged_operation::{self, OperationColumns},
+    operation::{
+        logged_operation::{self, OperationColumns},
+        omitted_schedules::{self, OmittedSchedules},
+    },
     settings::common::CommandContext,
     terminal::{
         failure::CliError,
-        output::{BufferedStdout, RecordPrinter},
+        output::{BufferedStdout, OutputFormat, RecordPrinter},
         wildcards,
     },
 };
@@ -24,22 +28,20 @@ impl ArchiveReadArgs {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
 
-    /// The operations that match the filter, or all if there is none.
-    fn select(&self, operations: Vec<ArchivedOperation>) -> impl Iterator<Item = LoggedOperation> {
-        operations
-            .into_iter()
-            .filter(|operation| !operation.is_hole())
-            .map(LoggedOperation::from)
-            .filter(move |operation| {
-                let subject = &operation.subject;
-                !self.has_filter()
-                    || self.subjects.contains(subject)
-                    || self
-                        .prefixes
-                        .iter()
-                        .any(|prefix| subject.starts_with(prefix.as_str()))
-            })
+    /// Without a filter, all subjects match.
+    fn matches(&self, subject: &String) -> bool {
+        !self.has_filter()
+            || self.subjects.contains(subject)
+            || self
+                .prefixes
+                .iter()
+                .any(|prefix| subject.starts_with(prefix.as_str()))
     }
+}
+
+fn without_holes(operations: Vec<ArchivedOperation>) -> impl Iterator<Item = LoggedOperation> {
+    let kept = operations.into_iter().filter(|operation| !operation.is_hole());
+    kept.map(LoggedOperation::from)
 }
 
 pub(super) fn check_range(arguments: &ArchiveReadArgs) -> Result<(), CliError> {
@@ -108,17 +110,51 @@ pub(super) async fn run(
     let mut output = BufferedStdout::stdout();
     let mut records = RecordPrinter::new(common.output);
     let mut has_match = false;
+    let omitted = if common.output == OutputFormat::Json && arguments.tail.is_none() {
+        OmittedSchedules::of_filter(&arguments.subjects, &arguments.prefixes)
+    } else {
+        OmittedSchedules::default()
+    };
+    let mut pending = PendingScheduleCounter::due_through(UnixMicros(u64::MAX));
+    // Only the end shows whether omitted schedules are pending, and the last line has to say so.
+    let mut held_back = None;
     let mut print = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| {
         holes.extend(&operations);
-        for operation in arguments.select(operations) {
-            has_match = true;
-            logged_operation::print_with(columns, &operation, None, &mut output, &mut records)?;
+        for operation in without_holes(operations) {
+            if omitted.covers(&operation.subject) {
+                pending.add(&operation.subject, UnixMicros(0), &operation.data);
+            }
+            if arguments.matches(&operation.subject) {
+                has_match = true;
+                if let Some(previous) = held_back.replace(operation) {
+                    logged_operation::print_with(columns, &previous, None, &mut output, &mut records)?;
+                }
+            }
         }
         output.flush()
     };
-    if let Some(range) = range {
-        operations::read(store, &contents, range, None, &mut print).await?;
+    let read = match range {
+        Some(range) => operations::read(store, &contents, range, None, &mut print)
+            .await
+            .map(drop),
+        None => Ok(()),
+    };
+    match (held_back, pending.count().count) {
+        (Some(last), 0) => logged_operation::print_with(columns, &last, None, &mut output, &mut records)?,
+        (Some(last), _) => {
+            logged_operation::print_omitting_schedules(
+                &omitted.prefixes,
+                &last,
+                None,
+                &mut output,
+                &mut records,
+            )?;
+        }
+        (None, 0) => {}
+        (None, _) => omitted_schedules::warn(&omitted.prefixes),
     }
+    output.flush()?;
+    read?;
     if let HoleSpan(Some((first, last))) = holes {
         eprintln!(
             "raftctl: the archive lacks operations between {first} and {last}, which had expired before they were archived"
@@ -171,7 +207,7 @@ async fn last_matches(
     let mut indexes = VecDeque::<u64>::new();
     let mut note = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| -> Result<(), CliError> {
         holes.extend(&operations);
-        for operation in arguments.select(operations) {
+        for operation in without_holes(operations).filter(|it| arguments.matches(&it.subject)) {
             if indexes.len() as u64 == count {
                 indexes.pop_front();
             }

@@ -387,7 +387,7 @@ fn history_plan(arguments: &ArchiveRestoreArgs, restore: &ArchiveRestore<'_>) ->
             path.display()
         ),
         Some(path) => format!(
-            "{} is not used: a replicator gets only the whole history of a cluster with --retain-all at feature level 5, and that of a \
+            "{} is not used: a replicator gets only the whole history of a cluster that has compressed it and has no cap, and that of a \
              state machine only with a snapshot in it.\n",
             path.display()
         ),
@@ -434,16 +434,16 @@ fn plan(
     let has_all = restore.whole_history_after() == Some(0);
     let replicator = replicator_directory(arguments, restore);
     let execution = if has_all && restore.has_snapshot_within_log() {
-        "The cluster retains all operations: they are all restored. Start it with --retain-all. The state machine gets the newest \
+        "The cluster retains all operations: they are all restored. The state machine gets the newest \
          snapshot and applies the operations after it, or all operations if its replicator has --replay."
     } else if restore.has_snapshot_within_log() && replicator.is_some() {
         "The state machine gets the newest snapshot and applies the operations after it."
     } else if restore.has_snapshot_within_log() {
         "The state machine gets the newest snapshot, or the oldest if its replicator has --replay, and applies the operations after it."
     } else if has_all && restore.is_replayed() {
-        "The cluster retains all operations: they are all restored, and the state machine applies them again. Start it with --retain-all."
+        "The cluster retains all operations: they are all restored, and the state machine applies them again."
     } else if has_all {
-        "The cluster retains all operations: they are all restored, and count as executed. Start it with --retain-all."
+        "The cluster retains all operations: they are all restored, and count as executed."
     } else if restore.is_replayed() && restore.whole_history_after().is_some() {
         "The state machine gets the oldest snapshot and applies the operations after it."
     } else if restore.is_replayed() && is_behind {

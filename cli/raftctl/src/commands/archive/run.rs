@@ -74,7 +74,7 @@ pub(super) async fn archive(
     note: &mut dyn FnMut(&ArchiverEvent),
 ) -> Result<(), CliError> {
     raftlog_process::heap::reuse_blocks(REUSED_BLOCK_BYTES);
-    let source = source::open(common, arguments.snapshot_timeout).await?;
+    let source = source::open(common, store, arguments.snapshot_timeout).await?;
     let exclusion = if arguments.once
         && let Ok(committed) = source.committed().await
     {

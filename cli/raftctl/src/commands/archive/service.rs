@@ -49,7 +49,7 @@ pub(super) async fn run(
         match ended {
             Err(CliError::Exit { code, message }) => {
                 monitor.failed(message.clone());
-                CliError::Exit { code, message }.report();
+                let _ = CliError::Exit { code, message }.report();
             }
             ended => return ended,
         }

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use raftlog_archive::{
-    ArchiveError, ArchiveSourceReplicators, ClusterArchiveSource, ReplicatorFinder, backend::ArchiveFuture,
+    ArchiveError, ArchiveSourceReplicators, ArchiveStore, ClusterArchiveSource, ReplicatorFinder,
+    backend::ArchiveFuture,
 };
 use raftlog_client::Options;
 
@@ -14,15 +15,17 @@ const FIND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for finding them again.
 const FIND_AGAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Finds the cluster. `snapshot_timeout` is the time limit for a node to take a snapshot.
+/// Finds the cluster to archive in `store`. `snapshot_timeout` is the time limit for a node to take a snapshot.
 pub(super) async fn open(
     common: &CommandContext,
+    store: &ArchiveStore,
     snapshot_timeout: Duration,
 ) -> Result<ClusterArchiveSource, CliError> {
     let replicators = find(common, FIND_TIMEOUT).await?;
     let client = common.client_with_timeout(snapshot_timeout)?;
     Ok(ClusterArchiveSource::new(
         client,
+        store.name(),
         replicators,
         Arc::new(CliReplicatorFinder(common.clone())),
     ))

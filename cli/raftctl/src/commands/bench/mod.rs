@@ -1,6 +1,7 @@
 //! `bench`: measures throughput and latency of a cluster, and the lowest latency that this host allows (the floor).
 
 mod sessions;
+mod trial;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -49,6 +50,9 @@ pub(crate) struct BenchArgs {
     /// Directory on the disk to measure for the floor [default: the system's temporary directory]
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
+    /// Run although the cluster is in use. The made-up operations stay in its log, and its consumers and executors get them
+    #[arg(long)]
+    force: bool,
 }
 
 /// Bounds the duration of a benchmark, and with it the memory for its measurements.
@@ -83,6 +87,9 @@ struct BenchReport {
 
 /// Measures the floor, then the cluster, and prints both.
 pub(crate) async fn run(common: &CommandContext, arguments: &BenchArgs) -> Result<(), CliError> {
+    if !arguments.force {
+        Box::pin(trial::check_unused(common)).await?;
+    }
     let exclusion = progress_bar(arguments.warm_up + arguments.duration);
     exclusion.set_message("measuring the floor");
     let floor = measure_floor(arguments).await?;
@@ -137,7 +144,7 @@ async fn measure(
     arguments: &BenchArgs,
     tick: impl FnMut(Duration),
 ) -> Result<LoadTestResult, CliError> {
-    let operation = Bytes::from(vec![b'x'; arguments.size]);
+    let operation = Bytes::from(vec![trial::FILLER; arguments.size]);
     if arguments.shared {
         let client = common.client(Options::default())?;
         // This finds the leader, and fails early without a cluster.
@@ -265,6 +272,7 @@ mod tests {
             stream: false,
             shared: false,
             data_dir: None,
+            force: false,
         };
         let floor = CommitLatencyFloor {
             client_echo: 100.0,

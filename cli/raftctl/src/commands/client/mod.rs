@@ -150,6 +150,10 @@ async fn last_number(client: &Client, client_id: &str) -> Result<u64, CliError> 
 async fn operation_count(client: &Client) -> u64 {
     loop {
         let views = cluster_status::fetch_given(client, POLL_TIMEOUT).await;
+        if let Some(refusal) = cluster_status::refusal(&views) {
+            eprintln!("raftctl client: {refusal}; retrying");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
         let views = views.into_iter().filter_map(|node| node.status);
         if let Some(count) = views
             .filter(|view| view.leader.is_some())

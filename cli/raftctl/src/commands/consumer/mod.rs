@@ -58,9 +58,6 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ConsumerArgs) -> Re
             all,
             force,
         } => {
-            if force {
-                queues::check_force(&client, &name).await?;
-            }
             let request = RetryQueuesRequest {
                 name,
                 subjects,

@@ -28,27 +28,8 @@ pub(super) async fn list(client: &Client, mut request: ListQueuesRequest) -> Res
         }
     }
     let mut queues: Vec<Queue> = by_subject.into_values().collect();
-    if request.failing {
-        // Version 0.3.0 lists the other queues too.
-        queues.retain(is_failing);
-    }
     queues.sort_by_key(|queue| queue.index);
     Ok(queues)
-}
-
-fn is_failing(queue: &Queue) -> bool {
-    let has_cause = queue.attempts > 0 || !queue.error.is_empty() || !queue.waits_for.is_empty();
-    has_cause && queue.state() != QueueState::Parked
-}
-
-/// Fails if the leader would ignore `--force`.
-pub(super) async fn check_force(client: &Client, name: &str) -> Result<(), CliError> {
-    if client.get_consumer(name).await?.causes.is_none() {
-        return Err(CliError::rejected(format!(
-            "cannot end a lease of consumer {name}: the leader's version has no --force; upgrade all members, or stop the worker"
-        )));
-    }
-    Ok(())
 }
 
 /// Drops the operations that have failed. Returns their number, and a line for a reader.
@@ -78,7 +59,6 @@ pub(super) async fn drop_by_force(
     indexes: Vec<u64>,
 ) -> Result<(u32, String), CliError> {
     let given = indexes.len();
-    check_force(client, name).await?;
     let dropped = client.force_drop_operations(name, indexes).await?;
     Ok((dropped, summary(name, dropped, given, "has failed or is leased")))
 }
@@ -91,9 +71,8 @@ async fn first_leased(client: &Client, name: &str, indexes: &[u64]) -> Option<u6
         ..ListQueuesRequest::default()
     };
     let leased = list(client, request).await.ok()?;
-    // Version 0.3.0 gives no time, and neither keeps a lease at a drop nor has `--force`.
-    let timed = leased.iter().filter(|queue| queue.leased_since_micros > 0);
-    timed
+    leased
+        .iter()
         .map(|queue| queue.index)
         .find(|index| indexes.contains(index))
 }

@@ -47,6 +47,9 @@ pub(crate) struct DeliverArgs {
     /// Failed attempts of an operation after which its queue is parked; 0 for no limit [default: that of the consumer, at first 0]
     #[arg(long, env = "REPLICATOR_ATTEMPTS_MAX", value_name = "N")]
     attempts_max: Option<u32>,
+    /// Undo it within seconds if another client changes a setting of the consumer that these flags give. All copies need the same flags
+    #[arg(long, env = "RAFTCTL_DELIVER_RESTORE_SETTINGS")]
+    pub(super) restore_settings: bool,
     /// Address for /metrics, /readyz and /status, such as [::]:8080. The process then reports a refusal there and tries again, instead of
     /// exiting
     #[arg(long, value_name = "ADDRESS")]

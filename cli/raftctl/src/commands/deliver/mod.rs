@@ -112,6 +112,7 @@ async fn work(
 ) -> Result<(), CliError> {
     let settings = PushWorkerConfig {
         declaration: arguments.request(),
+        restores_settings: arguments.restore_settings,
         parallel: arguments.parallel.into(),
         batch: arguments.batch.map(usize::from),
         timeout: arguments.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),

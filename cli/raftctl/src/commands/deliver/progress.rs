@@ -51,7 +51,7 @@ impl DeliverProgressBar {
 
     pub(super) async fn show(&self, monitor: &PushWorkerMonitor) -> Infallible {
         if self.bar.is_hidden() {
-            return std::future::pending().await;
+            match std::future::pending::<Infallible>().await {}
         }
         let mut since = Instant::now();
         let mut before = 0;

@@ -32,7 +32,7 @@ impl DemoCertificates {
             if has(directory, name) {
                 return Ok(());
             }
-            directory.issue(ca, name, hosts, purpose)
+            directory.issue(ca, name, None, hosts, purpose)
         };
         for number in 1..=nodes {
             let name = node(number);

@@ -86,6 +86,7 @@ pub(super) fn spawn(binary: &Path, process: &DemoProcessSpec) -> io::Result<Runn
         }
     }
     command.env(PARENT_VARIABLE, std::process::id().to_string());
+    command.env("RAFT_THROWAWAY_CLUSTER", "true");
     command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -39,7 +39,7 @@ use self::{
     restart::ProcessExitCause,
     supervisor::DemoSupervisor,
 };
-use super::{data::LocalDataDirectory, event_store::LocalEventStoreFlags, http_access::LocalHttpAccessFlags};
+use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags, local_features::LocalFeatureFlags};
 use crate::{
     process::user_process,
     settings::flags::duration,
@@ -76,18 +76,19 @@ pub(crate) struct DemoArgs {
     /// Hide heartbeats
     #[arg(long)]
     no_heartbeats: bool,
-    /// Keep every operation, as an event store needs. --data-dir remembers it until --retain-all=false
+    /// With false, the replicators drop their oldest operations at a quarter of the volume, at most 4 GiB [default: nothing is dropped]
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           hide_possible_values = true)]
     retain_all: Option<bool>,
-    /// Executor of the replicators: log prints each operation, and none prints nothing
+    /// Executor of the replicators: log prints each operation, and none prints nothing [default: print only the size of an operation
+    /// that has a subject]
     #[arg(long, value_name = "EXECUTOR", value_parser = ["log", "none"], conflicts_with = "state_machine")]
     executor: Option<String>,
-    /// Run an event store, as --allow-erasure and --expire need: short for --retain-all --executor none
-    #[arg(long, conflicts_with_all = ["retain_all", "executor", "state_machine"])]
+    /// Short for --retain-all --executor none, for scripts that have it
+    #[arg(long, hide = true, conflicts_with_all = ["retain_all", "executor", "state_machine"])]
     event_store: bool,
     #[command(flatten)]
-    features: LocalEventStoreFlags,
+    features: LocalFeatureFlags,
     #[command(flatten)]
     http_access: LocalHttpAccessFlags,
     /// Require TLS and certificates on all connections
@@ -109,10 +110,9 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), CliError> {
         .then_some("none")
         .or(arguments.executor.as_deref());
     let features = arguments.features.node_flags()?;
-    let is_event_store = retain_all == Some(true) && executor == Some("none");
-    if !features.is_empty() && !is_event_store {
+    if !features.is_empty() && retain_all == Some(false) {
         return Err(CliError::usage(
-            "--allow-erasure and --expire need an event store: add --event-store",
+            "--allow-erasure and --expire do not work with a cap: remove --retain-all=false",
         ));
     }
     let mut signals = DemoStopSignals::listen()

@@ -6,17 +6,15 @@ use raftlog_client::Options;
 use raftlog_health::member;
 
 use super::{plan, web_ui};
-use crate::{
-    cluster::cluster_status::{self, EVENT_STORE_LEVEL},
-    terminal::failure::CliError,
-};
+use crate::{cluster::cluster_status, terminal::failure::CliError};
 
+/// Scripts wait for this text, so it stays the same although the level is higher.
+const READY_LINE: &str = "ready at feature level 3";
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for the response of each node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns a line when all state machines listen and all nodes are ready at their highest feature level. The line names level 3,
-/// because scripts wait for it.
+/// Returns a line when all state machines listen and all nodes are ready at their highest feature level.
 pub(super) async fn wait(options: &plan::DemoConfig<'_>) -> String {
     let client = match web_ui::cluster(options).and_then(|common| common.client(Options::default())) {
         Ok(client) => client,
@@ -33,7 +31,7 @@ pub(super) async fn wait(options: &plan::DemoConfig<'_>) -> String {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         if cluster_status::offer_all_features(&client, RESPONSE_TIMEOUT).await {
-            return format!("ready at feature level {EVENT_STORE_LEVEL}");
+            return READY_LINE.to_owned();
         }
     }
 }

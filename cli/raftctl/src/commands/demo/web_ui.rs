@@ -29,7 +29,9 @@ pub(super) fn cluster(options: &plan::DemoConfig<'_>) -> Result<CommandContext, 
     let certificates = options.certificates;
     Ok(CommandContext {
         endpoints: EndpointList(nodes),
-        credentials: certificates.map_or_else(Credentials::default, DemoCertificates::client_credentials),
+        credentials: certificates
+            .map_or_else(Credentials::default, DemoCertificates::client_credentials)
+            .without_volume(),
         origin: EndpointOrigin::Chosen,
         name: Some("demo".to_owned()),
         ..CommandContext::on_localhost(OutputFormat::Table)?

@@ -1,17 +1,20 @@
-//! The archive in `--archive`.
+//! An archive in `--archive`.
 
 use std::time::Duration;
 
-use raftlog_archive::erasures::{ArchiveErasureProgress, progress, progress_of_rules};
+use raftlog_archive::erasures::{
+    ArchiveErasureProgress, progress, progress_of_predecessor, progress_of_rules,
+};
 use raftlog_archive::{ArchiveError, ArchiveLocation, ArchiveStore, CloudProvider, MissingDirectoryPolicy};
 use raftlog_health::ClusterHealth;
+use raftlog_proto::v1::ErasurePredecessor;
 use tokio::sync::Mutex;
 
-use super::EraseArgs;
 use super::poller::ErasurePoller;
 use super::status::{ArchiveErasureView, DataCopyErasureState};
+use super::{DeletedCopy, EraseArgs};
 use crate::{
-    cluster::{archives, status_collector::ClusterStatusCollector},
+    cluster::{archives, cluster_status, status_collector::ClusterStatusCollector},
     settings::common::CommandContext,
     terminal::{failure::CliError, text},
 };
@@ -26,18 +29,29 @@ pub(super) struct ArchiveErasureChecker {
     cluster: u64,
     /// The result of the last search.
     searched: Mutex<Option<ArchiveErasureProgress>>,
+    /// The user has deleted the old versions of its objects.
+    are_old_versions_gone: bool,
     /// Whether its provider keeps overwritten objects unless that is turned off.
     pub(super) soft_deletes_by_default: bool,
 }
 
 impl ArchiveErasureChecker {
-    pub(super) async fn open(
+    pub(super) async fn open_all(
         common: &CommandContext,
         arguments: &EraseArgs,
-    ) -> Result<Option<Self>, CliError> {
-        let Some(location) = &arguments.archive else {
-            return Ok(None);
-        };
+    ) -> Result<Vec<Self>, CliError> {
+        let mut archives = Vec::new();
+        for location in &arguments.archives {
+            archives.push(Self::open(common, arguments, location).await?);
+        }
+        Ok(archives)
+    }
+
+    async fn open(
+        common: &CommandContext,
+        arguments: &EraseArgs,
+        location: &ArchiveLocation,
+    ) -> Result<Self, CliError> {
         let store = archives::open(
             location,
             MissingDirectoryPolicy::Fail,
@@ -51,15 +65,22 @@ impl ArchiveErasureChecker {
             .first()
             .map(|member| member.cluster_id);
         let unknown = "no member tells the ID of the cluster: see 'raftctl status'";
-        let cluster = cluster.ok_or_else(|| CliError::failed(unknown))?;
+        let cluster = cluster
+            .ok_or_else(|| CliError::failed(cluster_status::refusal(&nodes).as_deref().unwrap_or(unknown)))?;
         let soft_deletes_by_default =
             matches!(location, ArchiveLocation::Bucket(bucket) if bucket.provider == CloudProvider::Google);
-        Ok(Some(Self {
+        Ok(Self {
             store,
             cluster,
             searched: Mutex::default(),
+            are_old_versions_gone: arguments.gone.contains(&DeletedCopy::OldVersions),
             soft_deletes_by_default,
-        }))
+        })
+    }
+
+    /// The name by which the cluster knows the archive.
+    pub(super) fn name(&self) -> String {
+        self.store.name()
     }
 
     /// Waits until the operations up to `last` are archived.
@@ -87,21 +108,45 @@ impl ArchiveErasureChecker {
     }
 
     /// A search lists the whole archive, and a wait may last a week. So it searches again only if the rules tell something else.
-    async fn progress(&self, index: u64) -> Result<ArchiveErasureProgress, ArchiveError> {
+    async fn progress(
+        &self,
+        index: u64,
+        predecessor: Option<ErasurePredecessor>,
+    ) -> Result<ArchiveErasureProgress, ArchiveError> {
         let mut searched = self.searched.lock().await;
         if let Some(last) = &*searched
             && *last == progress_of_rules(&self.store, self.cluster, index).await?
         {
             return Ok(last.clone());
         }
-        let found = progress(&self.store, self.cluster, index).await?;
+        let mut found = match predecessor {
+            Some(predecessor) => {
+                progress_of_predecessor(&self.store, self.cluster, predecessor, index).await?
+            }
+            None => ArchiveErasureProgress::Applied,
+        };
+        if index > 0
+            && matches!(
+                found,
+                ArchiveErasureProgress::Applied | ArchiveErasureProgress::InOldVersions
+            )
+        {
+            found = progress(&self.store, self.cluster, index).await?;
+        }
         *searched = Some(found.clone());
         Ok(found)
     }
 
     /// The state of the erasures up to this index. A store that fails is like a member that does not respond.
-    pub(super) async fn status(&self, index: u64) -> ArchiveErasureView {
-        let (state, message) = match self.progress(index).await {
+    pub(super) async fn status(
+        &self,
+        index: u64,
+        predecessor: Option<ErasurePredecessor>,
+    ) -> ArchiveErasureView {
+        let (state, message) = match self.progress(index, predecessor).await {
+            Ok(ArchiveErasureProgress::InOldVersions) if self.are_old_versions_gone => {
+                describe(ArchiveErasureProgress::Applied)
+            }
             Ok(progress) => describe(progress),
             Err(error) if error.is_temporary() => (DataCopyErasureState::Unknown, error.to_string()),
             Err(error) => (DataCopyErasureState::Blocked, error.to_string()),
@@ -134,6 +179,17 @@ fn describe(progress: ArchiveErasureProgress) -> (DataCopyErasureState, String) 
                 "the predecessor of this cluster has the data: once you can do without it, delete the objects under {}/",
                 text::id(cluster)
             ),
+        ),
+        ArchiveErasureProgress::Forgotten(index) => (
+            DataCopyErasureState::Blocked,
+            format!(
+                "this cluster went back to before erasure {index} of its predecessor, and may have the data again: repeat that erasure and the later ones"
+            ),
+        ),
+        ArchiveErasureProgress::InOldVersions => (
+            DataCopyErasureState::Blocked,
+            "the bucket keeps old versions of its objects, which have the data: delete the noncurrent versions, and then give --gone old-versions"
+                .to_owned(),
         ),
         ArchiveErasureProgress::WithoutSubjects(name) => (
             DataCopyErasureState::Blocked,

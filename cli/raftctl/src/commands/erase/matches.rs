@@ -24,7 +24,7 @@ use crate::{
 /// No more subjects are counted, since each takes memory.
 const SUBJECTS_MAX: u64 = 1_000_000;
 
-/// Whether the log may have schedules. Only then are they read, because an old server may deny that to the reader of their subjects.
+/// Whether the log may have schedules. Only then are they read, because a read by prefix cannot use the Bloom filters of subjects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SchedulesInLog {
     Absent,

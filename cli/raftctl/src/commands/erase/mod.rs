@@ -11,7 +11,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use raftlog_archive::ArchiveLocation;
 use raftlog_proto::v1::EraseRequest;
-use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::erasure::{ErasureSelection, check_slips};
+use raftlog_replicate_log::expiry::slips::{self, ProbableSlip};
 use serde::Serialize;
 
 use crate::{
@@ -44,31 +45,42 @@ pub(crate) struct EraseArgs {
     /// Erase the operations with this subject; may be repeated, and combined with --prefix and --index
     #[arg(long = "subject", value_name = "SUBJECT", value_parser = subject)]
     subjects: Vec<String>,
-    /// Erase the operations whose subject begins with PREFIX; may be repeated
+    /// Erase the operations whose subject begins with PREFIX, which ends with a separator such as /; may be repeated
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = subject)]
     prefixes: Vec<String>,
     /// Erase the operation with this index; may be repeated
     #[arg(long = "index", value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     indexes: Vec<u64>,
-    /// Erase only operations from before a time (RFC 3339; UTC without an offset), or older than a duration such as 30d; 6m are six
-    /// minutes, and 6months six months
-    #[arg(long, value_name = "TIME|DURATION", value_parser = past_time)]
-    before: Option<SystemTime>,
-    /// With --before, also erase imported operations whose header `original-time` is that early
-    #[arg(long, requires = "before")]
+    /// Erase only operations from before a time (RFC 3339; UTC without an offset), or older than a duration such as 30d or 90min.
+    /// Imported operations count with their header `original-time`
+    #[arg(long, value_name = "TIME|DURATION", value_parser = before)]
+    before: Option<ErasureTimeLimit>,
+    /// Has no effect, because --before always does this
+    #[arg(long, requires = "before", hide = true)]
     original_time: bool,
+    /// With --before, go only by the time in this log, and do not read the newer operations to find imports
+    #[arg(long, requires = "before", conflicts_with = "original_time")]
+    ignore_original_time: bool,
+    /// Accept what is probably a slip: a prefix that ends inside a name, an age of zero, a time more than an hour ahead, or a wildcard or
+    /// final separator that matches nothing
+    #[arg(long)]
+    force: bool,
     /// Erase nothing, and only count
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
     dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Have the members remove the data from their files now instead of within ten minutes, and wait until they have
+    /// Have the members remove the data from their files now instead of within ten minutes, and wait until no known copy has them
     #[arg(long, global = true)]
     wait: bool,
-    /// URL of the cluster's archive. `erase` first waits until it has the operations, so that a mistake can be undone. `status` checks it too
-    #[arg(long, global = true, value_name = "URL", value_parser = ArchiveLocation::parse)]
-    archive: Option<ArchiveLocation>,
+    /// URL of an archive of the cluster; may be repeated. `erase` first waits until it has the operations, so that a mistake can be undone. `status` and --wait check it too
+    #[arg(long = "archive", global = true, value_name = "URL", value_parser = ArchiveLocation::parse)]
+    archives: Vec<ArchiveLocation>,
+    /// A copy that you have deleted or checked yourself; may be repeated. It is the URL of an archive, `archive` for all that --archive
+    /// does not name, or `old-versions` for those of the objects in a bucket
+    #[arg(long, global = true, value_name = "COPY", value_parser = deleted_copy)]
+    gone: Vec<DeletedCopy>,
     /// Time limit for each call and each wait [default: 30s for a call, 5m for the archive to catch up, none for --wait]
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
@@ -82,7 +94,7 @@ pub(crate) struct EraseArgs {
 enum EraseCommand {
     /// Check which copies still have erased data
     ///
-    /// Exits with 0 once every copy that it has checked is gone, otherwise with 1. It lists what it has not checked.
+    /// Exits with 0 once every known copy is gone, otherwise with 1. It lists the places that it cannot check.
     Status {
         /// Check only this erasure and the earlier ones [default: the latest]
         #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
@@ -90,9 +102,48 @@ enum EraseCommand {
     },
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum DeletedCopy {
+    Archive(ArchiveLocation),
+    /// All archives that are not checked.
+    OtherArchives,
+    /// The old versions of objects in a bucket with versioning.
+    OldVersions,
+}
+
+fn deleted_copy(text: &str) -> anyhow::Result<DeletedCopy> {
+    match text {
+        "archive" => Ok(DeletedCopy::OtherArchives),
+        "old-versions" => Ok(DeletedCopy::OldVersions),
+        url if url.contains("://") => Ok(DeletedCopy::Archive(ArchiveLocation::parse(url)?)),
+        _ => anyhow::bail!("must be the URL of an archive, archive, or old-versions"),
+    }
+}
+
+/// The value of `--before`.
+#[derive(Clone, Copy, Debug)]
+struct ErasureTimeLimit {
+    time: SystemTime,
+    /// `None` if it was given as a time.
+    age: Option<Duration>,
+}
+
+fn before(text: &str) -> anyhow::Result<ErasureTimeLimit> {
+    let time = past_time(text)?;
+    slips::check_age(text)?;
+    let age = humantime::parse_duration(text).ok();
+    Ok(ErasureTimeLimit { time, age })
+}
+
 impl EraseArgs {
     pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout.unwrap_or(CALL_TIMEOUT)
+    }
+
+    fn check_slips(&self) -> Result<(), ProbableSlip> {
+        check_slips(&self.request(), UNIX_EPOCH.elapsed().unwrap_or_default())?;
+        let age = self.before.and_then(|limit| limit.age).filter(|_| !self.force);
+        age.map_or(Ok(()), slips::check_nonzero)
     }
 
     /// The selection, without an end.
@@ -104,7 +155,8 @@ impl EraseArgs {
             indexes: self.indexes.clone(),
             before_micros: self
                 .before
-                .map(|time| micros(time).try_into().unwrap_or(u64::MAX)),
+                .map(|limit| micros(limit.time).try_into().unwrap_or(u64::MAX)),
+            force: self.force,
             ..EraseRequest::default()
         }
     }
@@ -144,10 +196,17 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
         ..arguments.request()
     })
     .map_err(CliError::usage)?;
+    arguments.check_slips().map_err(|slip| {
+        CliError::usage(format!(
+            "nothing was erased: {slip}; or give --force if you mean it"
+        ))
+    })?;
     let client = common.client_with_timeout(arguments.call_timeout())?;
     let range = client
         .erase(EraseRequest {
             dry_run: true,
+            // The plan searches for the imports, because it counts them.
+            ignore_original_time: true,
             ..arguments.request()
         })
         .await?;
@@ -156,8 +215,8 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
         through: range.through,
         ..selection
     };
-    let archive = ArchiveErasureChecker::open(common, arguments).await?;
-    let plan = ErasurePlan::new(common, &client, arguments, erasure).await?;
+    let archives = ArchiveErasureChecker::open_all(common, arguments).await?;
+    let plan = ErasurePlan::new(common, &client, arguments, erasure, &range).await?;
     let erasure = plan.span.clone();
     let schedules = SchedulesInLog::of(&range);
     let timeout = arguments.call_timeout();
@@ -203,7 +262,7 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
                 Ok(())
             })?;
         }
-        if let Some(archive) = &archive {
+        for archive in &archives {
             let last = outcome
                 .matches
                 .as_ref()
@@ -216,16 +275,17 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
             &format!("Erasure {index} is committed: reads return stubs from now on."),
         );
         outcome.index = Some(index);
-        if let Some(archive) = &archive {
-            let status = archive.status(index).await;
+        for archive in archives.iter().filter(|_| !arguments.wait) {
+            let status = archive.status(index, None).await;
             if status.state == DataCopyErasureState::Blocked {
                 print_warning(&format!("in {}, {}", status.url, status.message));
             }
         }
     }
-    if arguments.wait && outcome.index.is_some() {
-        let status = ErasureStatusView::wait(&client, None, outcome.index, arguments.timeout).await;
-        let note = "the erasure is committed, and continues: see 'raftctl erase status'";
+    // Even if nothing matches any more, files may have the data of an earlier run.
+    if arguments.wait {
+        let status = ErasureStatusView::wait(&client, &archives, outcome.index, arguments).await;
+        let note = "committed erasures continue: see 'raftctl erase status'";
         outcome.status = Some(status.map_err(|failure| failure.with_note(note))?);
     }
     let raw = || outcome.index.unwrap_or(0).to_string();
@@ -247,7 +307,8 @@ fn print_notice(format: OutputFormat, line: &str) {
 impl EraseReport {
     fn text(&self) -> String {
         match (self.index, &self.status) {
-            (None, _) => "Nothing was erased.".to_owned(),
+            (None, None) => "Nothing was erased.".to_owned(),
+            (None, Some(status)) => format!("Nothing was erased.\n{}", status.text()),
             (Some(_), None) => "Files may still have the data: see 'raftctl erase status'.".to_owned(),
             (Some(_), Some(status)) => status.text(),
         }

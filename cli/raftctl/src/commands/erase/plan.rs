@@ -1,10 +1,11 @@
-//! Plans the erasures of a command. `--before` alone misses imported operations, whose time in the log is that of the import.
+//! Plans the erasures of a command. Imported operations have the time of the import, so `--before` has to search for them. The leader
+//! can do that too, but only within the deadline of one call, and without a count or a range.
 
 use std::collections::BTreeSet;
 
 use raftlog_client::Client;
 use raftlog_proto::ERASURE_ENTRIES_MAX;
-use raftlog_proto::v1::{EraseRequest, LoggedOperation};
+use raftlog_proto::v1::{EraseRequest, EraseResponse, LoggedOperation};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::schedule::due_time_of;
 use raftlog_time::UnixMicros;
@@ -12,10 +13,8 @@ use raftlog_time::UnixMicros;
 use super::EraseArgs;
 use super::matches::{self, SchedulesInLog};
 use crate::{
-    cluster::archives::print_warning,
-    operation::original_time,
-    settings::common::CommandContext,
-    terminal::{failure::CliError, text::count},
+    cluster::archives::print_warning, operation::original_time, settings::common::CommandContext,
+    terminal::failure::CliError,
 };
 
 /// A run erases at most this many operations by index, which takes a tenth of the erasures that may be pending.
@@ -31,27 +30,18 @@ pub(super) struct ErasableImportedOperations {
     indexes: BTreeSet<u64>,
     /// There are more of those than one run erases.
     has_more: bool,
-    /// The time limit passed before all operations were counted.
-    has_timed_out: bool,
 }
 
 impl ErasableImportedOperations {
-    /// Reads the selected operations after the end of `erasure`. Without `--original-time`, it only counts.
+    /// Reads the selected operations after the end of `erasure`. `whole` is the range of the selection without the time `before`.
     async fn find(
         common: &CommandContext,
-        client: &Client,
         arguments: &EraseArgs,
         erasure: &ErasureSelection,
+        whole: &EraseResponse,
+        before: u64,
     ) -> Result<Self, CliError> {
         let mut found = Self::default();
-        let mut request = EraseRequest {
-            dry_run: true,
-            ..arguments.request()
-        };
-        let Some(before) = request.before_micros.take() else {
-            return Ok(found);
-        };
-        let whole = client.erase(request).await?;
         if whole.first_index == 0 || whole.through <= erasure.through {
             return Ok(found);
         }
@@ -65,7 +55,7 @@ impl ErasableImportedOperations {
         };
         let mut first_kept = u64::MAX;
         let mut last_old = 0;
-        let schedules = SchedulesInLog::of(&whole);
+        let schedules = SchedulesInLog::of(whole);
         let counting = matches::visit(common, &later, schedules, arguments.call_timeout(), |operation| {
             if is_old(operation) {
                 found.operations += 1;
@@ -74,15 +64,9 @@ impl ErasableImportedOperations {
                 first_kept = first_kept.min(operation.index);
             }
         });
-        if !arguments.original_time {
-            // A warning must not keep a daily job from erasing.
-            let counted = tokio::time::timeout(arguments.call_timeout(), counting).await;
-            found.has_timed_out = counted.ok().transpose()?.is_none();
-            return Ok(found);
-        }
         if whole.covers_expired {
             print_warning(
-                "the original-time of expired operations is not checked, so the archive may keep old imports: find them with 'raftctl archive read --from URL', and erase them by index",
+                "the original-time of expired operations is not checked, so the archive keeps such imports until their time in this log is old enough",
             );
         }
         if counting.await? > later.from || whole.covers_expired || whole.has_schedules {
@@ -121,44 +105,55 @@ pub(super) struct ErasurePlan {
     pub(super) old_imports: Option<u64>,
     range: Option<EraseRequest>,
     imports: ErasableImportedOperations,
+    /// The first of the cancelled or replaced settings that the leader erases with the range.
+    withdrawn_settings: BTreeSet<u64>,
 }
 
 impl ErasurePlan {
-    /// Extends the range that the cluster has found by the old imports, or warns that they stay.
+    /// Extends `span`, which the cluster has `found`, by the old imports.
     pub(super) async fn new(
         common: &CommandContext,
         client: &Client,
         arguments: &EraseArgs,
         mut span: ErasureSelection,
+        found: &EraseResponse,
     ) -> Result<Self, CliError> {
-        let imports = match Box::pin(ErasableImportedOperations::find(common, client, arguments, &span)).await
-        {
-            Err(CliError::Exit { message, .. }) if !arguments.original_time => {
-                print_warning(&format!(
-                    "cannot check whether --before leaves imported operations with an earlier original-time: {message}"
-                ));
-                None
-            }
-            found => Some(found?),
+        let mut range = EraseRequest {
+            through: span.through,
+            ignore_original_time: true,
+            ..arguments.request()
         };
-        let old_imports = imports
-            .as_ref()
-            .filter(|imports| !imports.has_timed_out)
-            .map(|imports| imports.operations);
-        let imports = imports.unwrap_or_default();
-        if imports.operations > 0 && !arguments.original_time {
-            print_warning(&format!(
-                "--before goes by the time in this log, so it leaves {} whose original-time is earlier: add --original-time to erase those too",
-                count(imports.operations, "imported operation")
-            ));
+        let mut imports = ErasableImportedOperations::default();
+        let mut old_imports = Some(0);
+        if let Some(before) = range.before_micros.filter(|_| !arguments.ignore_original_time) {
+            let whole = EraseRequest {
+                dry_run: true,
+                before_micros: None,
+                ..arguments.request()
+            };
+            let whole = client.erase(whole).await?;
+            match Box::pin(ErasableImportedOperations::find(
+                common, arguments, &span, &whole, before,
+            ))
+            .await
+            {
+                Ok(searched) => {
+                    imports = searched;
+                    old_imports = Some(imports.operations);
+                }
+                Err(CliError::Exit { message, .. }) if !arguments.dry_run => {
+                    print_warning(&format!(
+                        "the leader has to search for imported operations: {message}"
+                    ));
+                    old_imports = None;
+                    range.ignore_original_time = false;
+                    range.through = whole.through;
+                    span.from = whole.first_index;
+                }
+                Err(failure) => return Err(failure),
+            }
         }
-        if imports.has_timed_out {
-            print_warning(
-                "not all newer operations were checked for an earlier original-time: if any were imported, add --original-time",
-            );
-        }
-        let mut range = arguments.request();
-        range.through = span.through.max(imports.through);
+        range.through = range.through.max(imports.through);
         range.indexes.retain(|index| *index <= range.through);
         if imports.through > 0 {
             // With any time, the cluster begins after the previous erasure of this selection.
@@ -175,6 +170,7 @@ impl ErasurePlan {
             old_imports,
             range,
             imports,
+            withdrawn_settings: found.withdrawn_settings.iter().copied().collect(),
         })
     }
 
@@ -191,7 +187,9 @@ impl ErasurePlan {
                 .is_some_and(|(due, before)| due.0 >= before);
             operation.index <= range.through && !is_spared
         });
-        is_in_range || self.imports.indexes.contains(&operation.index)
+        is_in_range
+            || self.imports.indexes.contains(&operation.index)
+            || self.withdrawn_settings.contains(&operation.index)
     }
 
     /// Appends the erasures, and returns the index of the last.

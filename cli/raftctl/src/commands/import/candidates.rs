@@ -1,18 +1,23 @@
 //! The operations that were read from the log, and that no line of the input has claimed yet. Each stands for one line at most. Pure.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, HashSet},
+    ops::RangeInclusive,
+};
 
 use raftlog_client::LoggedOperation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     fingerprint::{FIRST_ID_ORIGIN, IMPORT_ID, ImportFingerprint},
-    operation::{ImportDedupHeaderState, ImportOperation},
+    operation::{ImportOperation, earliest_copy_micros},
 };
-use crate::operation::original_time::ORIGINAL_TIME;
+use crate::operation::original_time::{self, ORIGINAL_TIME};
 
 /// This many take about 500 MiB. An input in the order of the log needs only one page of each scan.
 pub(super) const CANDIDATES_MAX: usize = 4_000_000;
+/// Of the equal operations with a time, only the oldest are searched for a copy. Other writers may have appended millions.
+const TIMED_LOOKALIKES_MAX: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ImportDedupCandidateKind {
@@ -31,6 +36,10 @@ pub(super) struct ImportDedupCandidate {
     pub(super) time_micros: u64,
     pub(super) submitter_hash: u64,
     pub(super) kind: ImportDedupCandidateKind,
+    /// 0 unless it is a CloudEvent.
+    pub(super) cloud_event_id: u64,
+    /// Its original time is this much before its origin, which has only microseconds.
+    pub(super) rounding_nanos: u16,
 }
 
 /// A fingerprint and an index.
@@ -39,6 +48,8 @@ type CandidatePoolKey = (ImportFingerprint, u64);
 #[derive(Default)]
 pub(super) struct ImportDedupCandidatePool {
     unclaimed: BTreeMap<CandidatePoolKey, ImportDedupCandidate>,
+    /// The IDs of the CloudEvents among them.
+    cloud_events: HashSet<u64>,
     /// The origins of the lines whose candidates may have been evicted.
     evicted: Option<RangeInclusive<u64>>,
 }
@@ -55,11 +66,15 @@ impl ImportDedupCandidatePool {
         } else {
             ImportDedupCandidateKind::Unmarked
         };
+        let cloud_event_id = fingerprint.cloud_event_id(&logged.headers);
+        self.cloud_events.extend(cloud_event_id);
         let candidate = ImportDedupCandidate {
             index: logged.index,
             time_micros: logged.time_micros,
             submitter_hash: xxh3_64(logged.submitter.as_bytes()),
             kind,
+            cloud_event_id: cloud_event_id.unwrap_or(0),
+            rounding_nanos: original_time::rounding_nanos(&logged.headers),
         };
         self.unclaimed.insert((fingerprint, logged.index), candidate);
     }
@@ -67,14 +82,17 @@ impl ImportDedupCandidatePool {
     /// Claims the original of an operation, or a copy of it.
     pub(super) fn claim_equal(&mut self, wanted: &ImportOperation) -> Option<ImportDedupCandidate> {
         let fingerprint = wanted.fingerprint;
-        let may_lack_mark = wanted.mark == ImportDedupHeaderState::NoRoom || wanted.excess_mark().is_some();
-        let mut found = self.between(fingerprint, fingerprint).next();
-        if found.is_none() && (wanted.has_id || may_lack_mark) {
+        let mut found = self
+            .between(fingerprint, fingerprint)
+            .find(|(_, candidate)| candidate.rounding_nanos == wanted.rounding_nanos);
+        if found.is_none() && (wanted.has_id || wanted.may_lack_mark()) {
             let mut equal = self.between(fingerprint.at(0), fingerprint.at(u64::MAX));
             found = equal
                 .find(|(_, candidate)| wanted.has_id || candidate.kind == ImportDedupCandidateKind::Unmarked);
         }
-        self.unclaimed.remove(&found?.0)
+        let (key, candidate) = found?;
+        self.cloud_events.remove(&candidate.cloud_event_id);
+        self.unclaimed.remove(&key)
     }
 
     /// Claims the tombstone of the operation that a line was exported from. A tombstone keeps subject and time.
@@ -117,11 +135,49 @@ impl ImportDedupCandidatePool {
         next.is_some_and(|((fingerprint, _), _)| fingerprint.subject == subject)
     }
 
-    /// Whether a line without a time equals one that another input has had.
-    pub(super) fn has_lookalike(&self, wanted: &ImportOperation) -> bool {
+    /// The index of a copy that equals the line, and that only a time could tell from it, which one of the two lacks.
+    pub(super) fn lookalike(&self, wanted: &ImportOperation) -> Option<u64> {
         let fingerprint = wanted.fingerprint;
-        let mut equal = self.between(fingerprint.at(FIRST_ID_ORIGIN), fingerprint.at(u64::MAX));
-        wanted.time_micros.is_none() && equal.next().is_some()
+        let untimed = self.between(fingerprint.at(FIRST_ID_ORIGIN), fingerprint.at(u64::MAX));
+        let timed = self.between(fingerprint.at(0), fingerprint.at(FIRST_ID_ORIGIN - 1));
+        let timed_max = if wanted.time_micros.is_none() {
+            TIMED_LOOKALIKES_MAX
+        } else {
+            0
+        };
+        let mut equal = untimed.chain(timed.take(timed_max));
+        let (_, copy) = equal.find(|(_, candidate)| candidate.kind == ImportDedupCandidateKind::Copy)?;
+        Some(copy.index)
+    }
+
+    /// Whether the log has another CloudEvent with the line's source and ID.
+    pub(super) fn has_same_id(&self, wanted: &ImportOperation) -> bool {
+        wanted
+            .cloud_event_id
+            .is_some_and(|id| self.cloud_events.contains(&id))
+    }
+
+    /// Whether a tombstone of the line's subject is young enough to be its copy.
+    pub(super) fn has_possible_tombstone(&self, wanted: &ImportOperation) -> bool {
+        let earliest = || ImportDedupCandidate {
+            time_micros: earliest_copy_micros(wanted.fingerprint.origin),
+            ..ImportDedupCandidate::default()
+        };
+        self.first_tombstone(wanted).is_some() && self.tombstones_after(wanted, earliest()).next().is_some()
+    }
+
+    /// The operations with a line's subject, and their origins.
+    pub(super) fn of_subject(
+        &self,
+        wanted: &ImportOperation,
+    ) -> impl Iterator<Item = (u64, ImportDedupCandidate)> {
+        let first = wanted.fingerprint.tombstone().at(0);
+        let last = ImportFingerprint {
+            content: u64::MAX,
+            ..first.at(u64::MAX)
+        };
+        self.between(first, last)
+            .map(|((fingerprint, _), candidate)| (fingerprint.origin, candidate))
     }
 
     /// Frees at least half of a full pool. An export ascends in time, so what is older than the wanted operation goes first.
@@ -135,9 +191,9 @@ impl ImportDedupCandidatePool {
     }
 
     pub(super) fn may_have_evicted(&self, wanted: &ImportOperation) -> bool {
-        self.evicted
-            .as_ref()
-            .is_some_and(|origins| origins.contains(&wanted.fingerprint.origin))
+        self.evicted.as_ref().is_some_and(|origins| {
+            wanted.time_micros.is_none() || origins.contains(&wanted.fingerprint.origin)
+        })
     }
 
     fn evict_before(&mut self, end: u64) {
@@ -152,6 +208,7 @@ impl ImportDedupCandidatePool {
                 } else {
                     *origin
                 };
+                self.cloud_events.remove(&candidate.cloud_event_id);
                 let known = self.evicted.take().unwrap_or(first..=*origin);
                 self.evicted = Some(first.min(*known.start())..=*origin.max(known.end()));
                 false
@@ -191,9 +248,8 @@ mod tests {
 
     #[test]
     fn copy_without_room_below_level_5_is_recognized() {
-        let mut sent = operation(LEGACY_HEADERS_MAX, 1, 1);
-        sent.remove_excess_mark();
-        let copy = logged(&sent, 8);
+        let mut copy = logged(&operation(LEGACY_HEADERS_MAX, 1, 1), 8);
+        copy.headers.remove(ORIGINAL_TIME);
         assert_eq!(copy.headers.len(), LEGACY_HEADERS_MAX);
         let mut pool = ImportDedupCandidatePool::default();
         pool.add(&copy);

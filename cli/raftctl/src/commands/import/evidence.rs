@@ -45,6 +45,11 @@ pub(super) struct ImportTombstoneMatchTracker {
     submitter_hash: Option<u64>,
     submission_has_copy: bool,
     unproven_before_submission: usize,
+    /// The first line that was skipped without proof, unless a later copy shows that an import has passed it.
+    pub(super) doubtful_line: Option<u64>,
+    doubtful_before_submission: Option<u64>,
+    /// The log lacks an earlier line, so no import of this input has come here.
+    has_missed: bool,
 }
 
 impl ImportTombstoneMatchTracker {
@@ -96,6 +101,7 @@ impl ImportTombstoneMatchTracker {
 
     /// After a missing line, the next copies may be those of another run, with another identity.
     pub(super) fn forget_previous(&mut self) {
+        self.has_missed = true;
         self.previous = None;
         self.submitter_hash = None;
     }
@@ -157,17 +163,20 @@ impl ImportTombstoneMatchTracker {
         if previous.map(submission) != Some(submission(copy)) {
             self.submission_has_copy = false;
             self.unproven_before_submission = self.unproven.count;
+            self.doubtful_before_submission = self.doubtful_line;
         }
         if self.submission_has_copy {
             return;
         }
         if copy.kind == ImportDedupCandidateKind::Tombstone {
             self.unproven.count += 1;
+            self.doubtful_line.get_or_insert(line);
             if self.unproven.lines.len() < NAMED_LINES_MAX {
                 self.unproven.lines.push(line);
             }
         } else {
             self.submission_has_copy = true;
+            self.doubtful_line = self.doubtful_before_submission.filter(|_| self.has_missed);
             self.submitter_hash = Some(copy.submitter_hash);
             self.unproven.count = self.unproven_before_submission;
             self.unproven.lines.truncate(self.unproven.count);
@@ -220,6 +229,25 @@ mod tests {
                 ImportTombstoneMatchTracker::default().skip_found(&mut lines, &mut pool),
                 passed
             );
+        }
+    }
+
+    #[test]
+    fn later_copy_removes_the_doubt_only_if_no_line_was_missing() {
+        let copy = ImportDedupCandidate {
+            time_micros: 1,
+            kind: ImportDedupCandidateKind::Copy,
+            ..ImportDedupCandidate::default()
+        };
+        for (has_missed, expected) in [(false, None), (true, Some(2))] {
+            let mut evidence = ImportTombstoneMatchTracker::default();
+            if has_missed {
+                evidence.forget_previous();
+            }
+            evidence.add(2, ImportDedupCandidate::default());
+            assert_eq!(evidence.doubtful_line, Some(2));
+            evidence.add(3, copy);
+            assert_eq!(evidence.doubtful_line, expected);
         }
     }
 

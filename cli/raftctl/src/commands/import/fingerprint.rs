@@ -10,7 +10,13 @@ use crate::operation::original_time::{self, ORIGINAL_TIME};
 /// The header of an operation without a time. It tells the copy from an equal operation of another writer, as the time does otherwise.
 pub(super) const IMPORT_ID: &str = "import-id";
 /// An import adds the first two headers, and a node may drop the others from a CloudEvent.
-const NOT_CONTENT: [&str; 4] = [ORIGINAL_TIME, IMPORT_ID, "traceparent", "tracestate"];
+const NOT_CONTENT: [&str; 5] = [
+    ORIGINAL_TIME,
+    IMPORT_ID,
+    "traceparent",
+    "tracestate",
+    "knativearrivaltime",
+];
 /// Origins from here on are hashes of an `import-id`, and lower ones are times.
 pub(super) const FIRST_ID_ORIGIN: u64 = 1 << 63;
 const TOMBSTONE_CONTENT: u64 = 0;
@@ -61,6 +67,20 @@ impl ImportFingerprint {
             content: TOMBSTONE_CONTENT,
             ..self
         }
+    }
+
+    /// The hash of what makes a CloudEvent with these headers one event for the HTTP API; `None` for any other operation.
+    pub(super) fn cloud_event_id(self, headers: &BTreeMap<String, String>) -> Option<u64> {
+        headers.get("specversion")?;
+        let source = xxh3_64(headers.get("source")?.as_bytes());
+        let id = xxh3_64_with_seed(headers.get("id")?.as_bytes(), source);
+        // One event can have many dead letters.
+        let is_dead_letter = raftlog_http_api::is_dead_letter(headers);
+        Some(if is_dead_letter {
+            id ^ self.subject ^ self.content
+        } else {
+            id
+        })
     }
 
     pub(super) fn at(self, origin: u64) -> Self {

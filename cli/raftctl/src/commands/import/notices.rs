@@ -31,7 +31,7 @@ impl ImportNotices {
             lines.extend(foreign.map(|format| format!("recognized the input as {}", format.description())));
         }
         lines.extend(self.name_fields(&summary.notes));
-        if summary.retains_all == Some(false) && !arguments.allow_dropping {
+        if summary.keeps_history == Some(false) && !arguments.allow_dropping {
             lines.push(format!(
                 "warning: this cluster drops old operations, also imported ones: {}",
                 retention::ADVICE
@@ -47,17 +47,13 @@ impl ImportNotices {
                 "events without data get the data null, because an operation cannot be empty",
             ),
             (
-                summary.maybe_repeated,
-                "warning: some lines without `time` equal those of another import, and count as new: give each line a `time`, so that \
-                 an overlap is recognized",
+                u64::from(summary.notes.has_link_times),
+                "events that were read through a link get no original-time, because the feed has only the time of the link: to keep their \
+                 times, export their own streams, or use a client",
             ),
             (
                 summary.in_erased_subjects,
                 "warning: some subjects of the input have erased operations: if the import brings their data back, repeat the erasure",
-            ),
-            (
-                summary.older_than_a_day,
-                "imported operations get today's time: to erase them by their age, give `erase --before` the flag --original-time",
             ),
         ];
         lines.extend(

@@ -1,6 +1,9 @@
 //! An operation of the input, with the header that the import adds to it. Pure.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -9,23 +12,42 @@ use raftlog_application::attributes::{
 };
 use raftlog_client::NewOperation;
 use raftlog_proto::OPERATION_BYTES_MAX;
+use raftlog_replicate_log::timestamp::UserTimestamp;
+use raftlog_time::UnixMicros;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     candidates::ImportDedupCandidate,
     fingerprint::{IMPORT_ID, ImportFingerprint},
-    formats::ImportSourceEvent,
+    formats::{ImportSourceEvent, ImportStreamStart},
 };
 use crate::{
-    operation::{json_fields::quoted, json_line::JsonLineOperation, original_time::ORIGINAL_TIME},
+    operation::{
+        json_fields::quoted,
+        json_line::JsonLineOperation,
+        original_time::{self, ORIGINAL_TIME},
+    },
     settings::flags,
 };
+
+/// The clock of a source may be this far ahead.
+const CLOCK_SKEW_MAX: Duration = Duration::from_mins(1);
+
+pub(super) fn now_micros() -> u64 {
+    (UnixMicros(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()).0
+}
+
+/// The earliest time that a copy of a line with this origin can have. A time in the future proves as little as none.
+pub(super) fn earliest_copy_micros(origin: u64) -> u64 {
+    let latest = UnixMicros(now_micros()) + CLOCK_SKEW_MAX;
+    if origin <= latest.0 { origin } else { 0 }
+}
 
 /// The state of the header by which a later run recognizes the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ImportDedupHeaderState {
-    /// The import has added the header with this name.
-    Added(&'static str),
+    /// The import has added it.
+    Added,
     /// The operation has it from an earlier import.
     Kept,
     /// It would exceed a limit.
@@ -47,7 +69,17 @@ pub(super) struct ImportOperation {
     pub(super) time_micros: Option<u64>,
     /// Its headers tell it from all other events, whatever its time is.
     pub(super) has_id: bool,
+    /// Only its index or position, which is not stored, tells it from an equal event of the same time. Those of one batch share their time,
+    /// but no two share one that has nanoseconds.
+    pub(super) may_have_twin: bool,
     pub(super) fingerprint: ImportFingerprint,
+    /// Its original time is this much before the origin in `fingerprint`.
+    pub(super) rounding_nanos: u16,
+    /// Only for a line in the format of CloudEvents.
+    pub(super) cloud_event_id: Option<u64>,
+    /// Its index in the log that it was exported from.
+    pub(super) source_index: Option<u64>,
+    pub(super) stream_start: Option<ImportStreamStart>,
     /// The operation of the log that stands for it.
     pub(super) found: Option<ImportDedupCandidate>,
 }
@@ -61,18 +93,14 @@ pub(super) struct ImportSequencer {
 
 impl ImportSequencer {
     pub(super) fn add(&mut self, line: u64, event: ImportSourceEvent) -> anyhow::Result<ImportOperation> {
+        let number = event.number().filter(|_| !event.has_id);
         let printed = event.printed;
         let time = printed.time.as_deref();
-        let time_micros = if time.is_none() {
-            None
-        } else {
-            let parsed = time.and_then(flags::time);
-            Some(
-                parsed
-                    .context("`time` has to be null, or a time such as 2026-01-31T12:00:00Z")?
-                    .start_micros(),
-            )
-        };
+        let parse =
+            |text| flags::time(text).context("`time` has to be null, or a time such as 2026-01-31T12:00:00Z");
+        let parsed = time.map(parse).transpose()?;
+        let time_micros = parsed.map(UserTimestamp::start_micros);
+        let number = number.filter(|_| parsed.is_none_or(|time| time.rounding_nanos() == 0));
         let headers = printed
             .headers
             .iter()
@@ -88,6 +116,10 @@ impl ImportSequencer {
             bytes <= OPERATION_BYTES_MAX,
             "`data` has {bytes} bytes with subject and headers, and at most {OPERATION_BYTES_MAX} are allowed"
         );
+        if let Some(number) = number.filter(|_| !self.has_begun) {
+            // An input that begins with the twin of another's first event is another input.
+            self.hash.update(&number.to_le_bytes());
+        }
         for part in [
             time.unwrap_or_default().as_bytes(),
             envelope.as_bytes(),
@@ -107,7 +139,12 @@ impl ImportSequencer {
             data: printed.data,
             time_micros,
             has_id: event.has_id,
+            may_have_twin: number.is_some(),
             fingerprint: ImportFingerprint::default(),
+            rounding_nanos: 0,
+            cloud_event_id: None,
+            source_index: printed.index,
+            stream_start: event.stream_start,
             found: None,
         };
         self.has_begun = true;
@@ -121,6 +158,10 @@ impl ImportSequencer {
             &operation.data,
             time_micros.unwrap_or(0),
         );
+        operation.rounding_nanos = original_time::rounding_nanos(&operation.headers);
+        if event.is_cloud_event {
+            operation.cloud_event_id = operation.fingerprint.cloud_event_id(&operation.headers);
+        }
         Ok(operation)
     }
 }
@@ -140,7 +181,7 @@ fn invalid_field(printed: &JsonLineOperation) -> String {
 }
 
 impl ImportOperation {
-    fn add_mark(&mut self, name: &'static str, value: String) {
+    fn add_mark(&mut self, name: &str, value: String) {
         if self.headers.contains_key(name) {
             return;
         }
@@ -150,24 +191,18 @@ impl ImportOperation {
             && self.bytes() + added <= OPERATION_BYTES_MAX
         {
             self.headers.insert(name.to_owned(), value);
-            self.mark = ImportDedupHeaderState::Added(name);
+            self.mark = ImportDedupHeaderState::Added;
         } else {
             self.mark = ImportDedupHeaderState::NoRoom;
         }
     }
 
-    /// The name of the added header, if it alone exceeds the limit of a cluster below feature level 5.
-    pub(super) fn excess_mark(&self) -> Option<&'static str> {
+    /// Whether its copy in the log may lack the header. An import left it out below feature level 5 if it alone exceeded the limit there.
+    pub(super) fn may_lack_mark(&self) -> bool {
         match self.mark {
-            ImportDedupHeaderState::Added(name) if self.headers.len() == LEGACY_HEADERS_MAX + 1 => Some(name),
-            _ => None,
-        }
-    }
-
-    pub(super) fn remove_excess_mark(&mut self) {
-        if let Some(name) = self.excess_mark() {
-            self.headers.remove(name);
-            self.mark = ImportDedupHeaderState::NoRoom;
+            ImportDedupHeaderState::Added => self.headers.len() == LEGACY_HEADERS_MAX + 1,
+            ImportDedupHeaderState::Kept => false,
+            ImportDedupHeaderState::NoRoom => true,
         }
     }
 
@@ -202,6 +237,7 @@ pub(super) mod tests {
         LoggedOperation {
             index,
             time_micros: index,
+            subject: operation.subject.clone(),
             data: operation.data.clone(),
             headers: operation.headers.clone(),
             ..LoggedOperation::default()
@@ -229,7 +265,7 @@ pub(super) mod tests {
     fn time_is_left_out_only_at_a_limit() {
         assert_eq!(
             operation(HEADERS_MAX - 1, 1, 1).mark,
-            ImportDedupHeaderState::Added(ORIGINAL_TIME)
+            ImportDedupHeaderState::Added
         );
         assert_eq!(operation(HEADERS_MAX, 1, 1).mark, ImportDedupHeaderState::NoRoom);
         assert_eq!(

@@ -17,11 +17,12 @@ use super::{
     ImportArgs,
     candidates::{ImportDedupCandidateKind, ImportDedupCandidatePool},
     evidence::UnverifiedImportDuplicates,
-    formats::{ImportFormat, ImportInputNotes},
+    formats::ImportInputNotes,
     notices::{IGNORED_FIELDS_MAX, ImportNotices},
     operation::{ImportDedupHeaderState, ImportOperation},
     pass::ImportPassKind,
     reader::ImportInputBatch,
+    schedules::ImportScheduleCounts,
 };
 use crate::{
     operation::original_time::ORIGINAL_TIME,
@@ -44,27 +45,31 @@ pub(super) struct ImportSummary {
     imported: u64,
     /// Of those, the operations that had no room for another header.
     without_original_time: u64,
-    /// Of those, the lines without a time that equal a line of another input.
-    pub(super) maybe_repeated: u64,
+    /// Of those, the lines that equal a copy, where one of the two has no time.
+    maybe_repeated: u64,
     pub(super) in_erased_subjects: u64,
-    pub(super) older_than_a_day: u64,
+    older_than_a_day: u64,
     already_imported: u64,
     /// Of those, the operations that were exported from this log.
     originals: u64,
     /// Of those, the operations of which the log has only a tombstone.
     erased_since: u64,
     unproven: UnverifiedImportDuplicates,
-    /// The sum of the next two.
+    /// The sum of the next four.
     skipped: u64,
     skipped_reserved: u64,
     skipped_stubs: u64,
+    skipped_deleted: u64,
+    skipped_repeats: u64,
+    schedules: ImportScheduleCounts,
     /// The skipped schedules that were pending at the end of the input.
     pending_schedules: PendingScheduleCount,
     first_index: Option<u64>,
     last_index: Option<u64>,
     seconds: f64,
     /// `None` if it is unknown.
-    pub(super) retains_all: Option<bool>,
+    #[serde(rename = "retains_all")]
+    pub(super) keeps_history: Option<bool>,
     #[serde(flatten)]
     pub(super) notes: ImportInputNotes,
 }
@@ -72,7 +77,8 @@ pub(super) struct ImportSummary {
 pub(super) struct ImportProgress {
     arguments: ImportArgs,
     pass: ImportPassKind,
-    has_read_all: bool,
+    /// The latest time of the operations so far.
+    latest_micros: u64,
     notices: ImportNotices,
     summary: ImportSummary,
     /// The line of the last operation that is known to be in the log; 0 if there is none.
@@ -89,7 +95,7 @@ impl ImportProgress {
         Self {
             arguments: arguments.clone(),
             pass: ImportPassKind::Check,
-            has_read_all: false,
+            latest_micros: 0,
             notices: ImportNotices::default(),
             summary: ImportSummary::default(),
             line: 0,
@@ -104,7 +110,9 @@ impl ImportProgress {
     }
 
     pub(super) fn record_read(&mut self, part: &ImportInputBatch) {
-        self.summary.skipped += part.reserved + part.tombstones;
+        self.summary.skipped += part.reserved + part.tombstones + part.deleted + part.repeats;
+        self.summary.skipped_deleted += part.deleted;
+        self.summary.skipped_repeats += part.repeats;
         self.summary.skipped_reserved += part.reserved;
         self.summary.skipped_stubs += part.tombstones;
         self.summary.pending_schedules = part.pending_schedules;
@@ -112,17 +120,17 @@ impl ImportProgress {
         notes.formats.extend(&part.notes.formats);
         notes.without_subject += part.notes.without_subject;
         notes.without_data += part.notes.without_data;
+        notes.has_link_times |= part.notes.has_link_times;
         for name in &part.notes.ignored_fields {
             if notes.ignored_fields.len() < IGNORED_FIELDS_MAX {
                 notes.ignored_fields.insert(text::printable(name.as_bytes()));
             }
         }
-        self.has_read_all = part.end.is_some();
         self.bar.set_position(part.offset);
     }
 
-    pub(super) fn set_retention(&mut self, retains_all: Option<bool>) {
-        self.summary.retains_all = retains_all;
+    pub(super) fn set_retention(&mut self, keeps_history: Option<bool>) {
+        self.summary.keeps_history = keeps_history;
     }
 
     pub(super) fn record_processed(
@@ -136,6 +144,7 @@ impl ImportProgress {
         let summary = &mut self.summary;
         summary.unproven.clone_from(unproven);
         for operation in operations {
+            self.latest_micros = self.latest_micros.max(operation.time_micros.unwrap_or(0));
             if let Some(found) = operation.found {
                 summary.already_imported += 1;
                 summary.originals += u64::from(Some(found.time_micros) == operation.time_micros);
@@ -143,7 +152,7 @@ impl ImportProgress {
             } else {
                 summary.imported += 1;
                 summary.without_original_time += u64::from(operation.mark == ImportDedupHeaderState::NoRoom);
-                summary.maybe_repeated += u64::from(pool.has_lookalike(operation));
+                summary.maybe_repeated += u64::from(pool.lookalike(operation).is_some());
                 summary.in_erased_subjects += u64::from(pool.first_tombstone(operation).is_some());
                 summary.older_than_a_day += u64::from(u128::from(operation.fingerprint.origin) < yesterday);
             }
@@ -158,26 +167,43 @@ impl ImportProgress {
         self.summary.last_index = Some(last_index);
     }
 
-    /// Whether the check has read all that it can, and has found operations that the log lacks.
-    pub(super) fn is_ready_to_append(&self) -> bool {
-        self.has_read_all && self.summary.imported > 0
+    /// The settings of pending schedules were counted as skipped, for their subjects.
+    pub(super) fn record_schedules(&mut self, counts: ImportScheduleCounts) {
+        let summary = &mut self.summary;
+        let pending = summary.skipped_reserved.min(counts.set + counts.already_set);
+        summary.skipped -= pending;
+        summary.skipped_reserved -= pending;
+        summary.schedules = counts;
     }
 
-    pub(super) fn has_guessed(&self, format: ImportFormat) -> bool {
-        self.arguments.format.is_none() && self.summary.notes.formats.contains(&format)
+    pub(super) fn imported(&self) -> u64 {
+        self.summary.imported
+    }
+
+    pub(super) fn latest_micros(&self) -> u64 {
+        self.latest_micros
+    }
+
+    /// Whether the check has found something that the log lacks.
+    pub(super) fn has_work(&self) -> bool {
+        self.summary.imported > 0 || self.summary.schedules.has_changes()
     }
 
     /// The first appended operation, if the cluster may drop it against the user's will.
     pub(super) fn first_droppable_index(&self) -> Option<u64> {
-        let is_safe = self.summary.retains_all == Some(true) || self.arguments.allow_dropping;
+        let is_safe = self.summary.keeps_history == Some(true) || self.arguments.allow_dropping;
         self.summary.first_index.filter(|_| !is_safe)
     }
 
     pub(super) fn print_notices(&mut self) {
         for notice in self.notices.take_new(&self.summary, &self.arguments) {
-            // A closed stderr does not matter.
-            let _ = self.bar.suspend(|| writeln!(stderr(), "raftctl: {notice}"));
+            self.print(&notice);
         }
+    }
+
+    pub(super) fn print(&self, notice: &str) {
+        // A closed stderr does not matter.
+        let _ = self.bar.suspend(|| writeln!(stderr(), "raftctl: {notice}"));
     }
 
     /// After some operations were appended, the exit code must not mean that none was.
@@ -226,8 +252,7 @@ impl ImportProgress {
         self.print_notices();
         let warnings = [self.summary.unproven.warning(), self.summary.schedules_warning()];
         for warning in warnings.into_iter().flatten() {
-            // A closed stderr does not matter.
-            let _ = writeln!(stderr(), "raftctl: {warning}");
+            self.print(&warning);
         }
     }
 
@@ -248,7 +273,7 @@ impl ImportSummary {
     fn schedules_warning(&self) -> Option<String> {
         let pending = self.pending_schedules;
         (pending != PendingScheduleCount::default()).then(|| {
-            format!("warning: schedules are not imported, and the input has {pending} pending: set them again; see 'raftctl schedule set --help'")
+            format!("warning: --skip-schedules has left schedules behind, of which {pending} are pending")
         })
     }
 
@@ -275,13 +300,33 @@ impl ImportSummary {
         if self.erased_since > 0 {
             line += &format!(" ({} erased since)", self.erased_since);
         }
-        format!(
-            "{line}, {} skipped ({} with a $ subject, {}), {:.3} s",
+        line += &format!(
+            ", {} skipped ({} with a $ subject, {}",
             self.skipped,
             self.skipped_reserved,
-            text::count(self.skipped_stubs, "stub"),
-            self.seconds
-        )
+            text::count(self.skipped_stubs, "stub")
+        );
+        for (count, what) in [
+            (self.skipped_deleted, "deleted"),
+            (self.skipped_repeats, "repeated"),
+        ] {
+            if count > 0 {
+                line += &format!(", {count} {what}");
+            }
+        }
+        line.push(')');
+        let would = if self.dry_run { "would be " } else { "" };
+        let schedules = self.schedules;
+        for (count, would, what) in [
+            (schedules.set, would, "set"),
+            (schedules.already_set, "", "already set"),
+            (schedules.cancelled, would, "cancelled"),
+        ] {
+            if count > 0 {
+                line += &format!(", {} {would}{what}", text::count(count, "schedule"));
+            }
+        }
+        format!("{line}, {:.3} s", self.seconds)
     }
 }
 

@@ -1,34 +1,30 @@
 //! Reads and checks the input on a thread of its own, while earlier operations are being committed.
 
-use std::{
-    fs::File,
-    io::{self, BufRead as _, BufReader, Read, Seek as _, stdin},
-    os::fd::AsFd as _,
-    path::Path,
-    sync::Arc,
-    thread,
-};
+use std::{io::Read, sync::Arc};
 
-use flate2::bufread::MultiGzDecoder;
+use anyhow::ensure;
 use raftlog_archive::schedule_count::{PendingScheduleCount, PendingScheduleCounter};
 use raftlog_client::Error;
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 
 use super::{
-    formats::{ImportFormat, ImportInputNotes, ImportRecordDecoder, ImportStreamOrderError},
+    ImportArgs,
+    duplicates::ImportInputDuplicateChecker,
+    events::ImportEventReader,
+    formats::{
+        DeletedEvents, ImportInputNotes, ImportRefusal, ImportSourceEvent, ImportStreamOrderChecker,
+        KurrentStreamDeletion,
+    },
     operation::{ImportOperation, ImportSequencer},
-    splitter::JsonRecordSplitter,
+    source::{self, ImportSource},
 };
-use crate::terminal::failure::CliError;
 
-const BUFFER_BYTES: usize = 128 << 10;
 /// This many parts are read ahead, which fills the next submission.
 const PARTS_MAX: usize = 16;
-/// No JSON begins with this byte.
-const GZIP_FIRST_BYTE: u8 = 0x1f;
 
-/// The content of the records that have arrived together: one record, and at most [`BUFFER_BYTES`] more.
+/// The content of the records that have arrived together: one record, and at most one buffer more.
 #[derive(Debug, Default)]
 pub(super) struct ImportInputBatch {
     pub(super) operations: Vec<ImportOperation>,
@@ -37,140 +33,197 @@ pub(super) struct ImportInputBatch {
     /// The number of skipped operations whose subject begins with `$`, and of other stores' system events.
     pub(super) reserved: u64,
     pub(super) tombstones: u64,
+    /// The number of skipped events that their store has deleted.
+    pub(super) deleted: u64,
+    /// The number of skipped CloudEvents that the input has had before.
+    pub(super) repeats: u64,
     /// The schedules that are pending after the input so far.
     pub(super) pending_schedules: PendingScheduleCount,
     pub(super) notes: ImportInputNotes,
-    /// The last part says why the input ends. [`Error::Invalid`] is a bad line. Any other error also casts doubt on the lines before it.
+    /// The last part says why the input ends.
     pub(super) end: Option<Result<(), Error>>,
 }
 
-pub(super) fn open(path: &Path) -> Result<File, CliError> {
-    let file = if path.as_os_str() == "-" {
-        stdin().as_fd().try_clone_to_owned().map(File::from)
-    } else {
-        File::open(path)
-    };
-    file.map_err(|error| {
-        CliError::usage(format!(
-            "cannot read {}: {error}; give a file, or - for standard input",
-            path.display()
-        ))
-    })
-}
-
 pub(super) fn start(
-    file: Arc<File>,
-    format: Option<ImportFormat>,
+    source: ImportSource,
+    arguments: &ImportArgs,
+    deleted: Arc<DeletedEvents>,
 ) -> Result<mpsc::Receiver<ImportInputBatch>, Error> {
     let (sender, receiver) = mpsc::channel(PARTS_MAX);
-    let read = move || {
-        let mut file = &*file;
-        let mut reader = ImportInputReader::new(file, format);
+    let arguments = arguments.clone();
+    source::spawn(move || {
+        let mut reader = ImportInputReader::new(source.clone(), &arguments, &deleted);
         loop {
             let mut part = reader.read_part();
-            part.offset = file.stream_position().unwrap_or(0);
+            part.offset = source.offset();
             let is_last = part.end.is_some();
             if sender.blocking_send(part).is_err() || is_last {
                 return;
             }
         }
-    };
-    let started = thread::Builder::new().name("input".to_owned()).spawn(read);
-    started
-        .map(|_| receiver)
-        .map_err(|error| Error::Failed(format!("cannot start a thread: {error}; see ulimit -u")))
+    })?;
+    Ok(receiver)
 }
 
 struct ImportInputReader<'a> {
-    source: Box<dyn Read + 'a>,
-    splitter: JsonRecordSplitter,
-    decoder: ImportRecordDecoder,
+    events: ImportEventReader<'a>,
+    selector: ImportOperationSelector<'a>,
+}
+
+/// Makes operations of the events that the log is to get, and counts the others.
+struct ImportOperationSelector<'a> {
+    arguments: &'a ImportArgs,
+    deleted: &'a DeletedEvents,
+    order: ImportStreamOrderChecker,
+    duplicates: ImportInputDuplicateChecker,
     sequencer: ImportSequencer,
-    schedules: PendingScheduleCounter,
+    skipped_schedules: PendingScheduleCounter,
 }
 
 impl<'a> ImportInputReader<'a> {
-    fn new(source: impl Read + 'a, format: Option<ImportFormat>) -> Self {
-        let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
-        // The next read reports an error.
-        let is_gzip = matches!(source.fill_buf(), Ok([GZIP_FIRST_BYTE, ..]));
+    fn new(source: impl Read + 'a, arguments: &'a ImportArgs, deleted: &'a DeletedEvents) -> Self {
         Self {
-            source: if is_gzip {
-                Box::new(MultiGzDecoder::new(source))
-            } else {
-                Box::new(source)
+            events: ImportEventReader::new(source, arguments),
+            selector: ImportOperationSelector {
+                arguments,
+                deleted,
+                order: ImportStreamOrderChecker::new(arguments),
+                duplicates: ImportInputDuplicateChecker::new(arguments),
+                sequencer: ImportSequencer::default(),
+                skipped_schedules: PendingScheduleCounter::due_through(UnixMicros(u64::MAX)),
             },
-            splitter: JsonRecordSplitter::default(),
-            decoder: ImportRecordDecoder::new(format),
-            sequencer: ImportSequencer::default(),
-            schedules: PendingScheduleCounter::due_through(UnixMicros(u64::MAX)),
         }
     }
 
-    /// Reads once, so that a slow pipe delays no operation that has arrived.
     fn read_part(&mut self) -> ImportInputBatch {
         let mut part = ImportInputBatch::default();
-        let filled = self.fill(&mut part);
-        part.pending_schedules = self.schedules.count();
-        let Err(error) = filled else {
-            return part;
-        };
-        let place = self.splitter.place();
-        part.end = Some(Err(if error.is::<io::Error>() {
-            Error::Failed(format!(
-                "{place}: the input cannot be read: {error}; give a complete file of JSON, or its gzip"
-            ))
-        } else if error.is::<ImportStreamOrderError>() {
+        let mut notes = ImportInputNotes::default();
+        let end = self.events.read(&mut notes, |line, event| {
+            self.selector.add(line, event, &mut part)
+        });
+        if matches!(end, Some(Err(Error::Failed(_)))) {
             part.operations.clear();
-            Error::Failed(format!("{place}: {error}"))
-        } else {
-            Error::Invalid(format!("{place}: {error:#}; correct the input"))
-        }));
-        part
+        }
+        ImportInputBatch {
+            pending_schedules: self.selector.skipped_schedules.count(),
+            notes,
+            end,
+            ..part
+        }
     }
+}
 
-    fn fill(&mut self, part: &mut ImportInputBatch) -> anyhow::Result<()> {
-        let mut buffer = vec![0; BUFFER_BYTES];
-        match self.source.read(&mut buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
-            length => buffer.truncate(length?),
+impl ImportOperationSelector<'_> {
+    fn add(
+        &mut self,
+        line: u64,
+        mut event: ImportSourceEvent,
+        part: &mut ImportInputBatch,
+    ) -> anyhow::Result<()> {
+        if self.arguments.follow {
+            self.check_live(&event)?;
         }
-        if buffer.is_empty() {
-            let last = self.splitter.finish()?;
-            part.end = Some(Ok(()));
-            return self.add(&last, part);
+        let is_deleted = self.deleted.apply(&mut event)?;
+        let is_deleted_original = is_deleted && !event.is_internal;
+        if !is_deleted {
+            self.order.check(&mut event)?;
         }
-        let mut rest = buffer.as_slice();
-        while let Some(record) = self.splitter.next_record(&mut rest)? {
-            self.add(&record, part)?;
+        let printed = &event.printed;
+        if is_deleted_original {
+            part.deleted += 1;
+        } else if event.is_internal || printed.subject.starts_with('$') {
+            part.reserved += 1;
+            if self.arguments.skip_schedules {
+                self.skipped_schedules
+                    .add(&printed.subject, UnixMicros(0), &printed.data);
+            }
+        } else if printed.is_tombstone() {
+            part.tombstones += 1;
+        } else {
+            let operation = self.sequencer.add(line, event)?;
+            self.duplicates.check_index(&operation)?;
+            if self.duplicates.is_repeat(&operation)? {
+                part.repeats += 1;
+            } else {
+                part.operations.push(operation);
+            }
         }
         Ok(())
     }
 
-    fn add(&mut self, record: &[u8], part: &mut ImportInputBatch) -> anyhow::Result<()> {
-        for event in self.decoder.decode(record, &mut part.notes)? {
-            if event.is_internal || event.printed.subject.starts_with('$') {
-                part.reserved += 1;
-                self.schedules
-                    .add(&event.printed.subject, UnixMicros(0), &event.printed.data);
-            } else if event.printed.is_tombstone() {
-                part.tombstones += 1;
-            } else {
-                part.operations
-                    .push(self.sequencer.add(self.splitter.line(), event)?);
-            }
-        }
+    /// Refuses what can only be imported with knowledge of the whole input.
+    fn check_live(&self, event: &ImportSourceEvent) -> anyhow::Result<()> {
+        ensure!(
+            self.arguments.skip_schedules || !event.printed.subject.starts_with(SCHEDULE_PREFIX),
+            ImportRefusal(
+                "--follow cannot copy schedules: import without it, or give --skip-schedules to copy only the events that they fire"
+                    .to_owned()
+            )
+        );
+        ensure!(
+            !event.deletion.as_ref().is_some_and(KurrentStreamDeletion::may_delete),
+            ImportRefusal(
+                "this deletes events, which --follow may have appended already: erase those, and import without --follow".to_owned()
+            )
+        );
         Ok(())
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
+pub(super) mod tests {
+    use super::{super::survey, *};
+
+    /// The operations of an input, read twice as an import does.
+    pub(in super::super) fn operations(
+        input: &str,
+        arguments: &ImportArgs,
+    ) -> Result<Vec<ImportOperation>, Error> {
+        let survey = survey::read(input.as_bytes(), arguments)?;
+        let mut reader = ImportInputReader::new(input.as_bytes(), arguments, &survey.deleted);
+        let mut operations = Vec::new();
+        loop {
+            let part = reader.read_part();
+            operations.extend(part.operations);
+            if let Some(end) = part.end {
+                return end.map(|()| operations);
+            }
+        }
+    }
+
+    #[test]
+    fn overlapping_exports_in_one_input_are_refused() {
+        let export = |indexes: &[u8], year: u16| -> String {
+            let line = |index| {
+                format!(r#"{{"index":{index},"subject":"s","data":"a","time":"{year}-01-01T00:00:00Z"}}"#)
+            };
+            indexes.iter().map(line).collect()
+        };
+        let count = |input: String| operations(&input, &ImportArgs::default()).map(|all| all.len());
+        assert!(count(export(&[1, 2, 3, 2], 2020)).is_err());
+        assert!(count(export(&[1, 2, 2], 2020)).is_err());
+        assert_eq!(count(export(&[1, 2], 2020) + &export(&[1], 2021)), Ok(3));
+    }
+
+    #[test]
+    fn follow_refuses_what_needs_the_whole_input() {
+        let arguments = ImportArgs {
+            follow: true,
+            ..ImportArgs::default()
+        };
+        for line in [
+            r#"{"subject":"$schedule/a#n","data":"{\"cancel\":true}","time":"2020-01-01T00:00:00Z"}"#,
+            r#"{"streamId":"s","eventType":"$streamDeleted"}"#,
+        ] {
+            let error = operations(line, &arguments).unwrap_err();
+            assert!(error.to_string().contains("--follow"), "{error}");
+        }
+    }
 
     /// The IDs of all operations, and the end of the input.
     fn read(source: impl Read) -> (Vec<u128>, Result<(), Error>) {
-        let mut reader = ImportInputReader::new(source, None);
+        let (arguments, deleted) = (ImportArgs::default(), DeletedEvents::default());
+        let mut reader = ImportInputReader::new(source, &arguments, &deleted);
         let mut ids = Vec::new();
         loop {
             let part = reader.read_part();
@@ -189,6 +242,7 @@ mod tests {
         for form in [
             "@\n@",
             "[@,@]",
+            "@\0@\0",
             "\u{feff}[\n @\n]\n[]\n{\n \"data\": \"a\"\n}",
             "\u{feff}@\r\n \r\n\u{feff}@\n\n",
             "id: 1\ndata: @\n\n{\"operation_hex\":\"61\"}\n",
@@ -258,13 +312,17 @@ mod tests {
     }
 
     #[test]
-    fn schedules_are_skipped_and_the_pending_ones_counted() {
+    fn skipped_schedules_that_are_pending_are_counted() {
         let text = br#"{"subject":"$schedule/a#n","data":"{\"at_micros\":1}\nx"}
             {"subject":"$schedule/a#n","data":"{\"after_micros\":1}\nx"}
             {"subject":"$schedule/b#n","data":"{\"at_micros\":1}\nx"}
             {"subject":"$schedule/b#n","data":"{\"cancel\":true}"}
             "#;
-        let part = ImportInputReader::new(&text[..], None).read_part();
+        let arguments = ImportArgs {
+            skip_schedules: true,
+            ..ImportArgs::default()
+        };
+        let part = ImportInputReader::new(&text[..], &arguments, &DeletedEvents::default()).read_part();
         assert_eq!(
             (part.operations.len(), part.reserved, part.pending_schedules.count),
             (0, 4, 1)

@@ -8,11 +8,32 @@ use tokio::task::JoinSet;
 use crate::cluster::retained::is_expired;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-pub(super) const ADVICE: &str = "give --retain-all to every node and replicator, or set spec.replicator.retention.all on Kubernetes; \
-                                 if the operations need not stay, import with --allow-dropping";
+pub(super) const ADVICE: &str = "remove the cap, which is a --retain flag of the replicators, or spec.replicator.retention on \
+                                 Kubernetes, or give them and the nodes --retain-all if they drop without one; if the operations need \
+                                 not stay, import with --allow-dropping";
 
-/// Whether the first member that responds keeps all operations; `None` if none does.
-pub(super) async fn retains_all(client: &Client) -> Option<bool> {
+/// What a member keeps.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ImportTargetRetention {
+    pub(super) keeps_history: bool,
+    /// Its cap on the number of operations, if that has an effect.
+    operations_max: Option<u64>,
+}
+
+impl ImportTargetRetention {
+    /// Fails if the cap has no room for this many operations.
+    pub(super) fn check_room(self, count: u64) -> Result<(), Error> {
+        match self.operations_max.filter(|kept| count > *kept) {
+            Some(kept) => Err(Error::Failed(format!(
+                "the cluster keeps only {kept} operations, and would drop some of the {count} that are to be imported: {ADVICE}"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The retention of the first member that responds; `None` if none does.
+pub(super) async fn of_cluster(client: &Client) -> Option<ImportTargetRetention> {
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {
         let client = client.clone();
@@ -20,7 +41,12 @@ pub(super) async fn retains_all(client: &Client) -> Option<bool> {
     }
     while let Some(response) = requests.join_next().await {
         if let Ok(Ok(status)) = response {
-            return Some(raftlog_health::member::retains_all(&status));
+            let keeps_history = raftlog_health::member::keeps_history(&status);
+            let cap = status.replicator.and_then(|replicator| replicator.cap);
+            return Some(ImportTargetRetention {
+                keeps_history,
+                operations_max: cap.and_then(|cap| cap.operations).filter(|_| !keeps_history),
+            });
         }
     }
     None

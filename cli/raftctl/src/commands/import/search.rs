@@ -35,9 +35,9 @@ pub(super) struct ImportDuplicateSearch {
     /// All scans end at this index, so that they show the same moment. `None` if the next search has to ask for it.
     end: Option<u64>,
     /// The last operation that the log is known to have dropped.
-    dropped_through: u64,
+    pub(super) dropped_through: u64,
     /// The highest cutoff that the subjects of the input are known to have.
-    expired_through: u64,
+    pub(super) expired_through: u64,
     /// The indexes among which this run has appended: one range for each time that another run has come between.
     own: Vec<RangeInclusive<u64>>,
     /// The scans, each under the hash of its first subject.

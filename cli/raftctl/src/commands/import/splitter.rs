@@ -88,7 +88,8 @@ impl JsonRecordSplitter {
         match (byte, self.is_in_array) {
             (b'\n', _) => self.bytes = 0,
             (b',', true) => {}
-            _ if byte.is_ascii_whitespace() => {}
+            // `nats sub --dump=-` ends each message with a zero.
+            _ if byte.is_ascii_whitespace() || byte == 0 => {}
             (b'[', false) => {
                 self.is_in_array = true;
                 self.element = 0;

@@ -7,31 +7,38 @@ use super::operation::ImportOperation;
 
 /// Appends at least one operation, and returns the index of the first. Returns `None` if another run has used the name for a submission
 /// that may end elsewhere.
-pub(super) async fn append(
-    client: &Client,
-    operations: &mut [&mut ImportOperation],
-) -> Result<Option<u64>, Error> {
-    loop {
-        match attempt(client, operations).await {
-            // A cluster below feature level 5 has less room for headers. Version 0.3.0 calls the operation invalid.
-            Err(AppendError::FeatureUnavailable(_) | AppendError::NotAppended(Error::Invalid(_)))
-                if operations
-                    .iter()
-                    .any(|operation| operation.excess_mark().is_some()) =>
-            {
-                for operation in &mut *operations {
-                    operation.remove_excess_mark();
-                }
-            }
-            outcome => return outcome.map_err(Error::from),
-        }
+pub(super) async fn append(client: &Client, operations: &[&ImportOperation]) -> Result<Option<u64>, Error> {
+    let first = operations.first().expect("a submission has an operation");
+    let append = Append::new(operations.iter().map(|operation| operation.to_new()));
+    send(client, first, append).await
+}
+
+/// Whether the cluster remembers a submission that began with this operation. It appends nothing.
+pub(super) async fn is_remembered(client: &Client, first: &ImportOperation) -> Result<bool, Error> {
+    // A condition needs a subject, and a client that may submit without one may name any.
+    let subject = if first.subject.is_empty() {
+        "import"
+    } else {
+        &first.subject
+    };
+    match send(client, first, doomed(Append::new([first.to_new()]), subject)).await {
+        Err(error) if is_doomed_rejection(&error) => Ok(false),
+        sent => sent.map(|_| true),
     }
 }
 
-async fn attempt(client: &Client, operations: &[&mut ImportOperation]) -> Result<Option<u64>, AppendError> {
-    let first = operations.first().expect("a submission has an operation");
+/// Adds a condition that is never valid. The cluster looks at it last, so its response shows what else it makes of the submission.
+pub(super) fn doomed(append: Append, subject: &str) -> Append {
+    append.unchanged_since(subject, u64::MAX)
+}
+
+pub(super) fn is_doomed_rejection(error: &Error) -> bool {
+    matches!(error, Error::Refused { reason, .. } if reason == reason::INVALID_OPERATION)
+        || matches!(error, Error::Invalid(_))
+}
+
+async fn send(client: &Client, first: &ImportOperation, append: Append) -> Result<Option<u64>, Error> {
     let name = format!("raftctl-import-{:032x}", first.id);
-    let append = Append::new(operations.iter().map(|operation| operation.to_new()));
     // A session outlasts a key. It shows that the input was imported before, also after its first copy was erased or dropped.
     let outcome = if first.is_first {
         client.session(name, 1)?.append(append).await
@@ -45,6 +52,6 @@ async fn attempt(client: &Client, operations: &[&mut ImportOperation]) -> Result
             AppendError::NotAppended(Error::Refused { reason, .. })
             | AppendError::Unknown(Error::Unknown { reason, .. }),
         ) if reason == reason::SEQUENCE_REUSED => Ok(None),
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }

@@ -6,7 +6,7 @@ use raftlog_client::{Client, Endpoint};
 use raftlog_proto::v1::{Member, NodeStatus, Role};
 use tokio::task::JoinSet;
 
-use crate::terminal::failure::CliError;
+use crate::{cluster::cluster_status, terminal::failure::CliError};
 
 /// Time limit for the response of a node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,7 +17,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<NodeStatus, CliError> {
     let deadline = Instant::now() + timeout;
     loop {
-        let statuses = fetch_statuses(client).await;
+        let nodes = cluster_status::fetch_given(client, RESPONSE_TIMEOUT).await;
+        if let Some(refusal) = cluster_status::refusal(&nodes) {
+            return Err(CliError::rejected(refusal));
+        }
+        let statuses: Vec<NodeStatus> = nodes.into_iter().filter_map(|node| node.status).collect();
         if let Some(leader) = find_leader(client, &statuses).await {
             return Ok(leader);
         }
@@ -31,20 +35,6 @@ pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<
 
 pub(super) async fn status_of(client: &Client, node: &Endpoint) -> Result<NodeStatus, CliError> {
     Ok(client.status_of(node, RESPONSE_TIMEOUT).await?)
-}
-
-async fn fetch_statuses(client: &Client) -> Vec<NodeStatus> {
-    let mut requests = JoinSet::new();
-    for endpoint in client.endpoints() {
-        let client = client.clone();
-        requests.spawn(async move { client.status_of(&endpoint, RESPONSE_TIMEOUT).await });
-    }
-    requests
-        .join_all()
-        .await
-        .into_iter()
-        .filter_map(Result::ok)
-        .collect()
 }
 
 /// Explains why none of the responses is from the leader.

@@ -8,7 +8,7 @@ mod selector;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use raftlog_client::{Client, Endpoint};
+use raftlog_client::{Client, Endpoint, Error};
 use raftlog_health::member::promotion_obstacle;
 use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
 
@@ -51,7 +51,8 @@ pub(crate) enum MemberCommand {
     },
     /// Promote a learner to a voter
     ///
-    /// Waits until the learner has caught up and is ready, unless --force is given.
+    /// Waits until the learner has caught up and is ready, and refuses one whose executor or cap differs from those of the voters,
+    /// unless --force is given.
     Promote {
         /// Node number, or member ID of 16 hex digits
         #[arg(value_name = "MEMBER")]
@@ -100,7 +101,8 @@ pub(crate) struct MemberChangeFlags {
     /// Change nothing, and print the members and the quorum before and after the change
     #[arg(long)]
     dry_run: bool,
-    /// Change the membership even if a promoted learner has not caught up or is not ready, or no majority of the new voters answers
+    /// Change the membership even if a promoted learner has not caught up, is not ready or has another executor or cap than the voters,
+    /// or no majority of the new voters answers
     #[arg(long)]
     force: bool,
     /// Time limit
@@ -149,24 +151,11 @@ pub(crate) async fn run(common: &CommandContext, command: MemberCommand) -> Resu
 }
 
 /// Rejects a node that does not support the feature level of the cluster, as it could never follow the leader.
-fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), CliError> {
-    // Versions without feature levels report 0, which stands for level 1.
-    let level = cluster.max(1);
-    let min = node.feature_level_min.max(1);
-    let max = node.feature_level_max.max(1);
+fn check_levels(level: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), CliError> {
+    let min = node.feature_level_min;
+    let max = node.feature_level_max;
     if (min..=max).contains(&level) {
-        let replicator = node
-            .replicator
-            .as_ref()
-            .map_or(0, |replicator| replicator.feature_level_max);
-        if !(1..level).contains(&replicator) {
-            return Ok(());
-        }
-        return Err(CliError::rejected(format!(
-            "the replicator of node {} at {address} supports feature level {replicator}, and the cluster is at {level}: upgrade it to \
-                 the version of its node",
-            node.node
-        )));
+        return Ok(());
     }
     Err(CliError::rejected(format!(
         "node {} at {address} supports feature level {}, and the cluster is at {level}: upgrade the node to a version that \
@@ -372,7 +361,16 @@ impl<'a> MembershipChangeRunner<'a> {
             }
         }
         let request = self.request(added.version, exchange);
-        let after = self.client.change_membership(request).await?;
+        let after = self.client.change_membership(request).await.map_err(|error| {
+            let is_refused = matches!(error, Error::Refused { .. } | Error::Invalid(_));
+            let failure = CliError::from(error);
+            if !is_refused {
+                return failure;
+            }
+            failure.with_note(&format!(
+                "the new member stays a learner until you run this command again, or `raftctl member remove {new_id:016x}`"
+            ))
+        })?;
         self.print(&before, &after)
     }
 
@@ -435,13 +433,11 @@ mod tests {
             ..NodeStatus::default()
         };
         for (cluster, min, max, accepted) in [
-            (0, 0, 0, true),
-            (1, 0, 0, true),
-            (1, 1, 2, true),
-            (2, 1, 2, true),
-            (2, 0, 0, false),
-            (2, 1, 1, false),
-            (1, 2, 3, false),
+            (6, 1, 6, true),
+            (6, 1, 7, true),
+            (7, 1, 7, true),
+            (7, 1, 6, false),
+            (6, 7, 8, false),
         ] {
             let checked = check_levels(cluster, &address, &node(min, max));
             assert_eq!(
@@ -450,14 +446,14 @@ mod tests {
                 "{min} to {max} in a cluster at {cluster}"
             );
         }
-        let Err(CliError::Exit { code, message }) = check_levels(2, &address, &node(1, 1)) else {
+        let Err(CliError::Exit { code, message }) = check_levels(7, &address, &node(1, 6)) else {
             panic!("the node was accepted")
         };
         assert_eq!(code, REJECTED);
         assert_eq!(
             message,
-            "node 6 at 127.0.0.1:5006 supports feature level 1, and the cluster is at 2: upgrade the node to a version that \
-             supports level 2"
+            "node 6 at 127.0.0.1:5006 supports feature level 1-6, and the cluster is at 7: upgrade the node to a version that \
+             supports level 7"
         );
     }
 }

@@ -2,6 +2,7 @@
 
 mod consumers;
 mod inspect;
+mod lacking_events;
 mod restore;
 mod save;
 mod standard_output;
@@ -26,11 +27,17 @@ pub(crate) enum SnapshotCommand {
     ///
     /// A node takes a snapshot after all operations that it has executed, which is then downloaded and checked. The file contains
     /// the state of the executor, not the operations. The executors log, none, http and exec have no state: then only the last index,
-    /// members, sessions and the parked operations of `--execute-on leader` are saved. To copy operations, use `raftctl archive --to URL`.
+    /// members, sessions and the parked operations of `--execute-on leader` are saved.
+    ///
+    /// So the command fails without --state-only if the cluster has events, unless it has a cap and a state machine, http or exec as its
+    /// executor. To back up events, use `raftctl archive --to URL`.
     Save {
         /// Target file, replaced only after a complete download; `-` writes to standard output, and is complete if the exit code is 0
         #[arg(value_name = "FILE")]
         file: PathBuf,
+        /// Save the snapshot although it lacks the cluster's events
+        #[arg(long)]
+        state_only: bool,
         /// Time limit for taking the snapshot, and for each pause of the download
         #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
         timeout: Duration,
@@ -50,8 +57,17 @@ pub(crate) enum SnapshotCommand {
 
 pub(crate) async fn run(common: &CommandContext, command: SnapshotCommand) -> Result<(), CliError> {
     match command {
-        SnapshotCommand::Save { file, timeout } => {
-            save::save(common, &file, timeout).await?;
+        SnapshotCommand::Save {
+            file,
+            state_only,
+            timeout,
+        } => {
+            let wanted = if state_only {
+                save::WantedBackup::StateOnly
+            } else {
+                save::WantedBackup::Whole
+            };
+            save::save(common, &file, wanted, timeout).await?;
             if save::is_standard_output(&file) {
                 return Ok(());
             }

@@ -17,7 +17,7 @@ use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotFileWriter, StoredSnapshotManifest};
 use tonic::{Code, Status};
 
-use super::{consumers, standard_output::SnapshotStdoutWriter};
+use super::{consumers, lacking_events, standard_output::SnapshotStdoutWriter};
 use crate::{
     settings::common::CommandContext,
     terminal::{failure::CliError, output::transfer_bar},
@@ -30,6 +30,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The cluster responds to the acknowledgements of workers before it has committed them in a checkpoint. Acknowledgements from before the
 /// command get this long to be committed.
 const CHECKPOINT_WAIT: Duration = CHECKPOINT_INTERVAL.saturating_mul(3);
+
+/// What the user expects of the file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WantedBackup {
+    /// A restore loses no event that the cluster needs.
+    Whole,
+    StateOnly,
+}
 
 enum SnapshotDownloadError {
     /// The node has replaced the snapshot with a newer snapshot, which has to be downloaded instead.
@@ -86,13 +94,21 @@ pub(super) fn is_standard_output(file: &Path) -> bool {
 }
 
 /// Saves a new snapshot to `file`.
-pub(super) async fn save(common: &CommandContext, file: &Path, timeout: Duration) -> Result<(), CliError> {
+pub(super) async fn save(
+    common: &CommandContext,
+    file: &Path,
+    wanted: WantedBackup,
+    timeout: Duration,
+) -> Result<(), CliError> {
     check_target(file).map_err(CliError::failed)?;
     let client = common.client_with_timeout(timeout)?;
     tokio::time::sleep(CHECKPOINT_WAIT).await;
     let mut attempts = 1;
     loop {
         let (taken, endpoint) = client.take_snapshot().await?;
+        if wanted == WantedBackup::Whole {
+            lacking_events::check(&client, &endpoint).await?;
+        }
         let manifest = taken.snapshot.map(manifest_of).ok_or_else(|| {
             CliError::failed(format!(
                 "{endpoint} answered without a snapshot: check that it is a node of this version"

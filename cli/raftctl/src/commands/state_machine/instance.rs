@@ -57,7 +57,7 @@ pub(super) struct StateMachineLauncher {
 
 impl StateMachineLauncher {
     pub(super) fn new(command: Vec<OsString>, timeout: Duration) -> Result<Self, CliError> {
-        let data = tempfile::Builder::new().prefix("raftctl-test-").tempdir();
+        let data = user_process::private_temporary("raftctl-test-").tempdir();
         Ok(Self {
             command,
             timeout,

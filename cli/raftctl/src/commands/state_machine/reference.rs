@@ -379,7 +379,7 @@ impl<'a> ConformanceBaselineRun<'a> {
 
     async fn compare_outputs(&self, instance: &mut StateMachineInstance<'_>) -> anyhow::Result<()> {
         let index = instance.applied;
-        let queue = self.step(index).map(|step| step.queue).unwrap_or_default();
+        let queue = self.step(index).map_or_default(|step| step.queue);
         let compared = self.outputs.compare(instance, queue).await;
         compared.map_err(|error| anyhow!("after operation {index}, {error}"))
     }

@@ -34,7 +34,7 @@ pub(super) struct AppendFlags {
 }
 
 impl AppendFlags {
-    /// Whether none is given, so that the calls of version 0.1.0 are enough.
+    /// Whether none is given, so that the operations need no `Append`.
     pub(super) fn is_plain(&self) -> bool {
         *self == Self::default()
     }

@@ -390,8 +390,7 @@ async fn compare_nodes(
             changed_result_index: known.and_then(raftlog_health::member::changed_result),
             differing_output_index: known.and_then(raftlog_health::member::differing_output),
             dropped_fields: known
-                .map(raftlog_health::member::dropped_fields)
-                .unwrap_or_default()
+                .map_or_default(raftlog_health::member::dropped_fields)
                 .to_vec(),
             ..VerifiedNodeView::default()
         };

@@ -36,7 +36,7 @@ impl ChunkScrubView {
         }
     }
 
-    /// The node's report on a replicator that does not respond, or that does not scrub on request.
+    /// The node's report on a replicator that does not respond.
     fn of_node(status: &NodeStatus) -> Option<Self> {
         let kept = status.history?.kept?;
         let scrub = ScrubStatus {
@@ -127,8 +127,7 @@ impl ReplicatorHashFetcher<'_> {
                     };
                     let began = Instant::now();
                     let requested = log.request_scrub_of(&endpoint, timeout).await?.scrub;
-                    // An old node relays the call without its request.
-                    let awaited = requested.filter(|it| it.finished < it.wanted).map(|it| it.wanted);
+                    let awaited = requested.map(|it| it.wanted);
                     while awaited.is_some_and(|awaited| known.finished < awaited) && began.elapsed() < wait {
                         tokio::time::sleep(RESULTS_INTERVAL).await;
                         let response = log.status_of(&endpoint, timeout).await.ok();

@@ -32,7 +32,7 @@ pub(super) async fn first_of_last_kept(
     if first == 1 {
         return Ok(first);
     }
-    // Replicators of version 0.1.0 cannot read the last operations, so that is asked only where some have expired.
+    // A read of the last operations transfers them all, so it is made only where some have expired.
     let selection = arguments.selection().to_index(last);
     let impatient = log.clone().waiting_for_holders(Duration::ZERO);
     let mut probe = impatient.read_selected(selection.clone().from_index(first));

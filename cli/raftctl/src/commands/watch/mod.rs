@@ -16,7 +16,10 @@ use serde::Serialize;
 
 use crate::{
     cluster::{replicators, retained::is_expired},
-    operation::logged_operation::{self, OperationColumns},
+    operation::{
+        logged_operation::{self, OperationColumns},
+        omitted_schedules::{self, ExportEnd, OmittedSchedules},
+    },
     settings::{
         common::CommandContext,
         flags::{self, duration, subject},
@@ -83,6 +86,15 @@ pub(crate) struct WatchArgs {
 impl WatchArgs {
     fn has_filter(&self) -> bool {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// `None` if the output has no end.
+    fn export_end(&self) -> Option<ExportEnd> {
+        (!self.follow).then_some(ExportEnd {
+            to: self.to,
+            is_limited: self.limit.is_some(),
+            is_stale: self.stale,
+        })
     }
 
     fn selection(&self) -> Selection {
@@ -178,6 +190,13 @@ pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Resul
             Some(origin) => failure.with_note(origin),
             None => failure,
         })?;
+    let omitted = OmittedSchedules::of_filter(&arguments.subjects, &arguments.prefixes);
+    if common.output == OutputFormat::Json
+        && let Some(end) = arguments.export_end()
+        && Box::pin(omitted.may_be_pending(&log, end)).await
+    {
+        printer.omitted_schedules = omitted.prefixes;
+    }
     let searched = printer.print(watch, first).await?;
     printer.finish(searched)
 }
@@ -199,6 +218,8 @@ struct WatchPrinter<'a> {
     expired_through: u64,
     /// The requested indexes, without those at their beginning that have arrived with no gap.
     possibly_skipped: RangeInclusive<u64>,
+    /// The prefixes of pending schedules that the filter lacks, until a line has named them.
+    omitted_schedules: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -206,6 +227,8 @@ struct WatchProgressJson {
     searched_through: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     expired_through: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    omits_schedules: Vec<String>,
 }
 
 impl<'a> WatchPrinter<'a> {
@@ -221,6 +244,7 @@ impl<'a> WatchPrinter<'a> {
             may_hint: true,
             expired_through: 0,
             possibly_skipped: arguments.range_without_gaps(),
+            omitted_schedules: Vec::new(),
         }
     }
 
@@ -317,13 +341,19 @@ impl<'a> WatchPrinter<'a> {
             let token = of_batch
                 .or(Some(&operation.resume_token))
                 .filter(|token| !token.is_empty());
-            logged_operation::print_with(
-                columns,
-                operation,
-                token.cloned(),
-                &mut self.output,
-                &mut self.records,
-            )?;
+            let omitted = std::mem::take(&mut self.omitted_schedules);
+            let (output, records) = (&mut self.output, &mut self.records);
+            if omitted.is_empty() {
+                logged_operation::print_with(columns, operation, token.cloned(), output, records)?;
+            } else {
+                logged_operation::print_omitting_schedules(
+                    &omitted,
+                    operation,
+                    token.cloned(),
+                    output,
+                    records,
+                )?;
+            }
             if advance == WatchResumeSavePolicy::AfterEachOperation
                 && let Some(file) = &mut self.file
                 && let Some(token) = token
@@ -338,6 +368,9 @@ impl<'a> WatchPrinter<'a> {
     fn finish(mut self, searched_through: u64) -> Result<(), CliError> {
         self.hint();
         if !self.arguments.searched_through {
+            if !self.omitted_schedules.is_empty() {
+                omitted_schedules::warn(&self.omitted_schedules);
+            }
             return self.output.flush();
         }
         if self.format == OutputFormat::Table {
@@ -350,6 +383,7 @@ impl<'a> WatchPrinter<'a> {
                 &WatchProgressJson {
                     searched_through,
                     expired_through: Some(self.expired_through).filter(|through| *through > 0),
+                    omits_schedules: self.omitted_schedules,
                 },
                 &[],
                 raw.as_bytes(),

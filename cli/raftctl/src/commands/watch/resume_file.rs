@@ -55,7 +55,7 @@ impl WatchResumeFile {
     /// Replaces the token atomically.
     pub(super) fn store(&mut self, token: Option<&str>) -> Result<(), CliError> {
         let token = token.ok_or_else(|| {
-            CliError::failed("the replicator has an earlier version without resume tokens: upgrade it, or omit --resume-file")
+            CliError::failed("the server has sent no resume token: check that it is a member of the cluster, or omit --resume-file")
         })?;
         self.replace(token).map_err(|error| self.failure("write", &error))
     }

@@ -5,7 +5,7 @@ pub(crate) mod dead_letters;
 mod tests;
 
 use raftlog_health::{ClusterHealth, member, words};
-use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse, NodeStatus, ParkedState};
+use raftlog_proto::v1::{ExecutionOutcome, ExecutionOutcomes, GetLogStatusResponse, NodeStatus, ParkedState};
 use serde::Serialize;
 
 use self::dead_letters::DeadLetterSummary;
@@ -294,22 +294,16 @@ fn sees_all_commits(health: &ClusterHealth<'_>) -> bool {
 /// The outcome of an operation at the replicator of a node; `None` until the executed index has reached it.
 fn outcome_of(view: &NodeStatus, index: u64) -> Option<ExecutionOutcome> {
     member::executed_index(view).filter(|executed| *executed >= index)?;
-    let executor = member::executor(view);
-    Some(match executor.and_then(|executor| executor.outcomes.as_ref()) {
-        Some(outcomes) => outcomes.of(index),
-        None if may_skip(view) || executor.is_some_and(|executor| executor.on_leader) => {
-            ExecutionOutcome::Unspecified
-        }
-        None => ExecutionOutcome::Executed,
-    })
+    Some(outcomes(view).map_or(ExecutionOutcome::Executed, |outcomes| outcomes.of(index)))
 }
 
-/// Whether it may have skipped or parked operations. Old versions do not tell, but only two executors can.
+/// Whether it may have skipped or parked operations.
 fn may_skip(view: &NodeStatus) -> bool {
-    member::executor(view).is_some_and(|executor| match &executor.outcomes {
-        Some(outcomes) => outcomes.may_skip || outcomes.may_park,
-        None => ["http", "exec"].contains(&executor.kind.as_str()),
-    })
+    outcomes(view).is_some_and(|outcomes| outcomes.may_skip || outcomes.may_park)
+}
+
+fn outcomes(view: &NodeStatus) -> Option<&ExecutionOutcomes> {
+    member::executor(view)?.outcomes.as_ref()
 }
 
 /// Whether a replicator belongs to the cluster of the members, as far as any of them responds.

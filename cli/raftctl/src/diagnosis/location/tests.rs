@@ -174,7 +174,7 @@ fn members_that_do_not_answer_may_know_more() {
 
 #[test]
 fn operation_is_executed_only_where_a_replicator_says_so() {
-    // A letter for each node: executed, skipped, elsewhere, unknown, or an old version.
+    // A letter for each node: executed, skipped, elsewhere, or unknown.
     for (letters, on_leader, may_skip, state, skipped, words) in [
         (
             "x----",
@@ -233,9 +233,9 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
             "on node 5 is unknown",
         ),
         (
-            "ooooo",
+            "?????",
             false,
-            false,
+            true,
             OperationLifecycleStage::OutcomeUnknown,
             None,
             "unknown whether",
@@ -252,7 +252,7 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
                 first_index: 1,
                 outcome: outcome.into(),
             }];
-            let outcomes = (letter != 'o').then_some(ExecutionOutcomes {
+            let outcomes = Some(ExecutionOutcomes {
                 runs,
                 may_skip,
                 may_park: false,

@@ -33,12 +33,8 @@ impl<'a> SubjectPageBuilder<'a> {
 
     /// Takes the next subject. Returns false if the page is too full for it.
     pub(super) fn add(&mut self, listed: ListedSubject) -> bool {
-        let group = self.group_of(&listed.subject);
-        // The list can skip the rest of the group, unless this text is too long for a request.
-        let end = group.map(|group| format!("{group}{}", char::MAX));
-        let end = end
-            .filter(|end| end.len() <= SUBJECT_BYTES_MAX)
-            .unwrap_or_default();
+        let group = group_of(self.prefix, &listed.subject);
+        let end = group.and_then(end_of_group).unwrap_or_default();
         let passed = end.max(listed.subject.clone());
         let entry = match group.map(str::to_owned) {
             Some(prefix) => UiSubjectRow::Group { prefix },
@@ -68,7 +64,7 @@ impl<'a> SubjectPageBuilder<'a> {
         UiSubjectPage {
             entries: self.entries,
             next: Some(self.after),
-            kept_from: None,
+            ..UiSubjectPage::default()
         }
     }
 
@@ -78,12 +74,17 @@ impl<'a> SubjectPageBuilder<'a> {
             ..self.page()
         }
     }
+}
 
-    /// The subject up to the first slash after the prefix. A slash right after it does not count, so `orders` shows what `orders/` does.
-    fn group_of<'s>(&self, subject: &'s str) -> Option<&'s str> {
-        let mut slashes = subject.match_indices('/').map(|(at, _)| at);
-        subject.get(..=slashes.find(|at| *at > self.prefix.len())?)
-    }
+/// The subject up to the first slash after the prefix. A slash right after it does not count, so `orders` shows what `orders/` does.
+pub(super) fn group_of<'s>(prefix: &str, subject: &'s str) -> Option<&'s str> {
+    let mut slashes = subject.match_indices('/').map(|(at, _)| at);
+    subject.get(..=slashes.find(|at| *at > prefix.len())?)
+}
+
+/// The text with which a list skips the rest of a group, unless it is too long for a request.
+pub(super) fn end_of_group(group: &str) -> Option<String> {
+    Some(format!("{group}{}", char::MAX)).filter(|end| end.len() <= SUBJECT_BYTES_MAX)
 }
 
 #[cfg(test)]
@@ -111,7 +112,9 @@ mod tests {
             }
             let names = groups.page().entries.into_iter().map(|entry| match entry {
                 UiSubjectRow::Group { prefix } => format!("[{prefix}]"),
-                UiSubjectRow::Subject { subject, .. } => subject,
+                UiSubjectRow::Subject { subject, .. } | UiSubjectRow::Scheduled { scheduled: subject } => {
+                    subject
+                }
             });
             assert_eq!(names.collect::<Vec<_>>().join(" "), expected);
         }

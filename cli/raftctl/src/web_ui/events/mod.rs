@@ -1,12 +1,15 @@
 //! Reads subjects, events, schedules and the progress of consumers for the view of events.
 
 mod groups;
+mod scheduled;
 
 use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use raftlog_client::{Client, Error, LoggedOperation, OperationLog, Options, Selection, SubjectQuery};
+use raftlog_client::{
+    Client, Error, LoggedOperation, OperationLog, Options, ScheduleListQuery, Selection, SubjectQuery,
+};
 use raftlog_health::ObservedConsumer;
 use raftlog_web_ui::UiRequestError;
 use raftlog_web_ui::events::{
@@ -26,6 +29,7 @@ use crate::{
     terminal::failure::CliError,
 };
 use groups::SubjectPageBuilder;
+use scheduled::ScheduledSubjectMerger;
 
 /// Number of events in a page. The view keeps as many while it follows the log.
 const EVENTS_MAX: usize = 25;
@@ -56,6 +60,33 @@ impl UiEventReader {
     }
 
     async fn list(&self, query: &UiSubjectsQuery, from: u64) -> Result<UiSubjectPage, Error> {
+        let mut merger = ScheduledSubjectMerger::new(query, self.list_with_events(query, from).await?);
+        let mut request = ScheduleListQuery::of_prefix(&query.prefix)
+            .after(&query.after)
+            .from_index(from);
+        // A large group takes one call.
+        for _ in 0..groups::ENTRIES_MAX {
+            let page = self.log.schedules(request).await?;
+            for listed in page.schedules {
+                merger.add(listed.subject);
+            }
+            let continued = |next: ScheduleListQuery| {
+                merger
+                    .continuation(next.begins_after())
+                    .map(|after| next.after(after))
+            };
+            let Some(next) = page.next.and_then(continued) else {
+                return Ok(merger.page());
+            };
+            request = next;
+        }
+        Ok(UiSubjectPage {
+            may_lack_scheduled: true,
+            ..merger.page()
+        })
+    }
+
+    async fn list_with_events(&self, query: &UiSubjectsQuery, from: u64) -> Result<UiSubjectPage, Error> {
         let mut groups = SubjectPageBuilder::new(&query.prefix, &query.after);
         let mut request = SubjectQuery::new().prefix(&query.prefix).from_index(from);
         // A large group takes one call.

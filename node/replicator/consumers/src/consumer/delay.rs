@@ -1,7 +1,8 @@
 //! Holds operations back until the consumer's delay has passed.
 //!
 //! Times never decrease along the log, so the position simply waits before the first scheduled match, and later ones cost nothing. An open
-//! queue can have scheduled operations only if the delay has grown, or a new leader's time is behind. Each lease checks for that.
+//! queue can have scheduled operations only if the delay has grown, a new leader's time is behind, or clocks were corrected.
+//! Each lease checks for that.
 //!
 //! Only the node's reports of the log time make an operation due. No clock of the replicator does.
 
@@ -37,7 +38,7 @@ pub(super) fn due_after(delay: Duration, context: &ConsumerContext) -> UnixMicro
     if delay.is_zero() {
         return UnixMicros(u64::MAX);
     }
-    let reported = context.log_clock.map_or(0, |clock| clock.reported.0);
-    let delay = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
-    UnixMicros(reported.saturating_sub(delay))
+    context
+        .clock_corrections
+        .aged_through(context.log_clock.reported, delay)
 }

@@ -219,7 +219,7 @@ impl Consumer {
         if self.checkpoints.is_within_round() {
             return self.checkpoints.continue_round(now, bytes_left, &self.backlog);
         }
-        let current = StoredConsumerView::of(self).to_stored(context);
+        let current = StoredConsumerView::of(self).to_stored();
         self.checkpoints.take_change(
             now,
             &self.name,

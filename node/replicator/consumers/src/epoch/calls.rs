@@ -115,20 +115,6 @@ fn check_not_expired(
     }
 }
 
-/// Rejects settings that an older version would drop, unless the feature level rules that version out.
-fn check_level(
-    settings: &ValidatedConsumerSettings,
-    context: &ConsumerContext,
-) -> Result<(), ConsumerRejection> {
-    if let Some(limit) = settings.limits.first_name() {
-        context.require_open_gate(limit)?;
-    }
-    match settings.gated_feature() {
-        Some(feature) if !context.has_log_clock() => Err(ConsumerRejection::FeatureUnavailable(feature)),
-        _ => Ok(()),
-    }
-}
-
 impl ConsumerLeaderEpochState {
     pub(crate) fn call(
         &mut self,
@@ -257,15 +243,14 @@ impl ConsumerLeaderEpochState {
                     self.expiry
                         .check_start(from, |cutoffs| cutoffs.of_subject(&request.subject), context)?;
                 }
-                match &call.start {
-                    Some(Err(rejection)) => return Err(rejection.clone()),
-                    None if (1..=call.commit.0).contains(&request.from_index) => {
-                        return Ok(ConsumerCallContinuation::LookUpStart);
-                    }
-                    _ => {}
-                }
+                // The search comes later, because its result must tell nothing about a subject outside the filter.
+                ConsumerQueueCommandHandler::of(consumer).check_redelivery(request)?;
+                let Some(first) = call.start.clone().transpose()? else {
+                    return Ok(ConsumerCallContinuation::LookUpStart);
+                };
                 QueuePoolHandler::of(consumer).update_allowance(context);
-                let queues = ConsumerQueueCommandHandler::of(consumer).redeliver(now, command?, request)?;
+                let queues =
+                    ConsumerQueueCommandHandler::of(consumer).redeliver(now, command?, request, first)?;
                 self.queues_changed(queues, Response::Redeliver(v1::RedeliverResponse { queues }))
             }
             Request::Reset(request) => {
@@ -334,7 +319,6 @@ impl ConsumerLeaderEpochState {
         let consumer = authorized_consumer(&mut self.consumers, caller, name)?;
         let mut settings = consumer.settings().clone();
         change(&mut settings);
-        check_level(&settings, context)?;
         if settings != *consumer.settings() {
             self.last_command = command?;
             ConsumerSettingsHandler::of(consumer).configure(now, settings, context);
@@ -375,7 +359,6 @@ impl ConsumerLeaderEpochState {
         };
         let mut settings = access::authorize_declaration(caller, consumer.settings(), &given)?;
         plant!(DeclarationResumes, settings.is_paused = false);
-        check_level(&settings, context)?;
         if settings.order != consumer.settings().order {
             return Err(ConsumerRejection::OrderMismatch(name.clone()));
         }
@@ -432,7 +415,6 @@ impl ConsumerLeaderEpochState {
         access::may_name(caller, name)?;
         let settings =
             access::authorize_declaration(caller, &ValidatedConsumerSettings::new(owner::of(caller)), given)?;
-        check_level(&settings, context)?;
         let Some(position) = position_of(call)? else {
             return Ok(ConsumerCallContinuation::LookUpStart);
         };

@@ -189,22 +189,20 @@ impl ConsumerLeaderEpochState {
         self.expiry.is_full = is_full;
     }
 
-    pub(crate) fn hand_over(&mut self, context: &ConsumerContext) {
+    pub(crate) fn hand_over(&mut self) {
         if !self.is_serving() {
             return;
         }
         self.phase = ConsumerLeaderEpochPhase::HandingOver;
-        if context.has_log_clock() {
-            for consumer in self.consumers.values_mut() {
-                ConsumerCheckpointHandler::of(consumer).hand_over_leases();
-            }
+        for consumer in self.consumers.values_mut() {
+            ConsumerCheckpointHandler::of(consumer).hand_over_leases();
         }
     }
 
     /// Begins the handover of leases without a request of the node, if there is anything to store and space for it.
-    pub(crate) fn stop(&mut self, context: &ConsumerContext) {
+    pub(crate) fn stop(&mut self) {
         if !self.consumers.is_empty() && !self.is_full {
-            self.hand_over(context);
+            self.hand_over();
         }
     }
 

@@ -170,7 +170,8 @@ impl RuleExamination {
                 }
                 Some(self.query_finished_schedules(prefix))
             }
-            (ExaminationStage::FinishedSchedules, ExpiryQueryResult::FinishedThrough(index)) => {
+            (ExaminationStage::FinishedSchedules, ExpiryQueryResult::FinishedThrough(index, behind)) => {
+                self.outlook.hold = behind.map(|first| self.hold(String::new(), index + 1, first));
                 plant!(PendingScheduleExpires, let index = self.through);
                 self.through = self.through.min(index);
                 Some(self.query_finished())
@@ -202,10 +203,12 @@ impl RuleExamination {
     /// Whether the cutoff would have moved if the progress of consumers were stored.
     pub(super) fn awaits_checkpoint(&self) -> bool {
         let is_finished = |hold: &v1::ExpiryHold| {
-            self.advance
-                .bounds
-                .values()
-                .all(|bounds| bounds.present.0 >= hold.index)
+            !hold.consumer.is_empty()
+                && self
+                    .advance
+                    .bounds
+                    .values()
+                    .all(|bounds| bounds.present.0 >= hold.index)
         };
         self.may_move() && self.advance.operations == 0 && self.outlook.hold.as_ref().is_some_and(is_finished)
     }
@@ -216,11 +219,22 @@ impl RuleExamination {
 
     fn finished_through(&self) -> OperationIndex {
         let bounds = self.advance.bounds.values().map(|bounds| bounds.lower());
-        bounds.fold(self.through, Ord::min)
+        let before_parked = self.first_parked().map(|first| first.saturating_sub(1));
+        bounds.chain(before_parked).fold(self.through, Ord::min)
+    }
+
+    /// The first operation of the prefix that the executor has parked.
+    fn first_parked(&self) -> Option<OperationIndex> {
+        self.request.first_parked.get(&self.advance.prefix).copied()
     }
 
     fn has_reached(&self, operation: TimedOperationIndex, age: Duration) -> bool {
-        operation.time + age <= self.request.time
+        self.request.corrections.time_at_age(operation.time, age) <= self.request.time
+    }
+
+    /// The operations whose time is at most the result have this age.
+    fn aged_through(&self, age: Duration) -> UnixMicros {
+        self.request.corrections.aged_through(self.request.time, age)
     }
 
     fn span(&self, after: OperationIndex, through: OperationIndex, old_through: UnixMicros) -> ExpiryQuery {
@@ -260,7 +274,7 @@ impl RuleExamination {
             prefix,
             after: self.advance.cutoff,
             through: self.through,
-            old_through: earlier(self.request.time, self.rule.after()),
+            old_through: self.aged_through(self.rule.after()),
         }
     }
 
@@ -269,7 +283,7 @@ impl RuleExamination {
         self.span(
             self.advance.cutoff,
             self.finished_through(),
-            earlier(self.request.time, self.rule.after()),
+            self.aged_through(self.rule.after()),
         )
     }
 
@@ -289,19 +303,30 @@ impl RuleExamination {
             .filter(|age| self.may_move() && self.has_reached(held, *age))
         {
             self.stage = ExaminationStage::Overdue;
-            return self.span(self.advance.cutoff, self.through, earlier(self.request.time, age));
+            return self.span(self.advance.cutoff, self.through, self.aged_through(age));
         }
         let slowest = self
             .advance
             .bounds
             .iter()
             .min_by_key(|(_, bounds)| (bounds.present.min(held.index), bounds.lower()));
-        self.outlook.hold = slowest.map(|(name, _)| v1::ExpiryHold {
-            consumer: name.to_string(),
-            index: held.index.0,
-            held_milliseconds: milliseconds(self.request.time - (held.time + self.rule.after())),
-        });
+        let holder = match self.first_parked() {
+            Some(parked) if parked <= held.index => Some(String::new()),
+            _ => slowest.map(|(name, _)| name.to_string()),
+        };
+        if let Some(consumer) = holder {
+            self.outlook.hold = Some(self.hold(consumer, held.index, held));
+        }
         self.query_upcoming()
+    }
+
+    /// The operation at `index` keeps `first` and later ones from expiring.
+    fn hold(&self, consumer: String, index: OperationIndex, first: TimedOperationIndex) -> v1::ExpiryHold {
+        v1::ExpiryHold {
+            consumer,
+            index: index.0,
+            held_milliseconds: milliseconds(self.request.time - (first.time + self.rule.after())),
+        }
     }
 
     /// The operations are counted now, because no read finds them once they have expired.
@@ -328,15 +353,18 @@ impl RuleExamination {
         self.span(
             self.advance.cutoff,
             self.through,
-            earlier(self.outlook.next_time, self.rule.after()),
+            self.request
+                .corrections
+                .aged_through(self.outlook.next_time, self.rule.after()),
         )
     }
 
     fn upcoming_found(&mut self, span: KeptOperationSpan) -> Option<ExpiryQuery> {
-        let first_due = span
-            .first
-            .map(|first| first.time + self.rule.after())
-            .unwrap_or_default();
+        let first_due = span.first.map_or_default(|first| {
+            self.request
+                .corrections
+                .time_at_age(first.time, self.rule.after())
+        });
         if self.schedule.acts_at <= self.request.time && first_due > self.outlook.next_time {
             self.outlook.next_time = first_due;
             return Some(self.query_upcoming());
@@ -344,8 +372,4 @@ impl RuleExamination {
         self.outlook.next_operations = Some(span.old_operations);
         None
     }
-}
-
-fn earlier(time: UnixMicros, age: Duration) -> UnixMicros {
-    UnixMicros(0) + time.since_1970().saturating_sub(age)
 }

@@ -41,7 +41,6 @@ struct ExpiryRuleProgress {
     /// The next examination waits for this log time.
     rests_until: UnixMicros,
     outlook: ExpiryOutlook,
-    unfinished_operations: u64,
 }
 
 #[derive(Debug)]
@@ -76,8 +75,6 @@ pub(crate) struct ExpiryPlanner {
     is_record_current: bool,
     /// The cutoffs of `record`, or of a later proposal.
     proposed: ExpiryCutoffs,
-    /// The advances of the last proposal, until it is known whether the node has committed it.
-    uncommitted: Vec<CutoffAdvance>,
     progress: BTreeMap<String, ExpiryRuleProgress>,
     pub(crate) to_store: ProgressToStore,
     /// The log or a disk is too full for ordinary checkpoints.
@@ -100,9 +97,7 @@ impl ExpiryPlanner {
         Self {
             epoch,
             awaited_commit: request.map(|request| request.commit),
-            proposed: later_record
-                .map(|record| record.cutoffs.clone())
-                .unwrap_or_default(),
+            proposed: later_record.map_or_default(|record| record.cutoffs.clone()),
             ..Self::default()
         }
     }
@@ -134,7 +129,6 @@ impl ExpiryPlanner {
         context: &mut ConsumerContext,
     ) {
         self.awaited_commit.take_if(|awaited| *awaited <= commit);
-        self.report_unfinished(context);
         let Some(request) = context.expiry_request.take_if(|request| self.may_begin(request)) else {
             return;
         };
@@ -142,7 +136,7 @@ impl ExpiryPlanner {
         if !self.is_record_current
             && let Some(record) = &request.later_record
         {
-            self.record_found(record.clone(), context);
+            self.record_found(record.clone());
         }
         if self.is_record_current {
             self.begin_review(now, request, consumers, context);
@@ -162,12 +156,12 @@ impl ExpiryPlanner {
         }
     }
 
-    fn record_found(&mut self, record: ExpiryRecord, context: &mut ConsumerContext) {
+    fn record_found(&mut self, record: ExpiryRecord) {
         self.record = record;
+        // No successor has them, and that is no change to propose.
+        self.record.unfinished.clear();
         // The node may have discarded the last proposal.
         self.proposed.clone_from(&self.record.cutoffs);
-        self.report_unfinished(context);
-        self.uncommitted.clear();
         self.is_record_current = true;
     }
 
@@ -184,7 +178,7 @@ impl ExpiryPlanner {
         }
         match (std::mem::take(&mut self.phase), result) {
             (ExpiryPlannerPhase::ReadingRecord(request), ExpiryQueryResult::Record(record, time)) => {
-                self.record_found(record.appended_at(time.0), context);
+                self.record_found(record.appended_at(time.0));
                 self.begin_review(now, request, consumers, context);
             }
             (ExpiryPlannerPhase::ReadingRecord(_), _) => self.respond(Vec::new(), context),
@@ -218,9 +212,10 @@ impl ExpiryPlanner {
                 continue;
             }
             record.expire(&advance.prefix, advance.cutoff, advance.operations);
-            let progress = self.progress.entry(advance.prefix.clone()).or_default();
-            progress.moved_at = request.time;
-            self.uncommitted.push(advance);
+            for (consumer, operations) in &advance.unfinished {
+                record.note_unfinished(&advance.prefix, consumer, *operations);
+            }
+            self.progress.entry(advance.prefix).or_default().moved_at = request.time;
         }
         if record == self.record {
             self.phase = ExpiryPlannerPhase::Idle;
@@ -237,28 +232,6 @@ impl ExpiryPlanner {
             self.phase = ExpiryPlannerPhase::Idle;
             self.is_record_current = false;
             context.expiry_request = None;
-        }
-    }
-
-    /// Counts and logs the unfinished operations of the advances that are committed by now.
-    fn report_unfinished(&mut self, context: &mut ConsumerContext) {
-        for advance in std::mem::take(&mut self.uncommitted) {
-            let recorded = self.record.cutoffs.get(&advance.prefix);
-            if recorded.max(context.cutoffs.get(&advance.prefix)) < advance.cutoff {
-                self.uncommitted.push(advance);
-                continue;
-            }
-            let progress = self.progress.entry(advance.prefix.clone()).or_default();
-            for (consumer, operations) in advance.unfinished {
-                progress.unfinished_operations += operations;
-                let effect = ExpiryEffect::UnfinishedExpire {
-                    consumer,
-                    prefix: advance.prefix.clone(),
-                    operations,
-                    through: advance.cutoff,
-                };
-                emit(effect, context);
-            }
         }
     }
 
@@ -448,7 +421,9 @@ impl ExpiryPlanner {
                 .and_then(|it| it.expired_schedule_operations)
                 .unwrap_or(0),
             hold: progress.and_then(|progress| progress.outlook.hold.clone()),
-            unfinished_operations: progress.map_or(0, |progress| progress.unfinished_operations),
+            unfinished_operations: announced
+                .and_then(|it| it.unfinished_schedule_operations)
+                .unwrap_or(0),
             ..Default::default()
         })
     }
@@ -462,6 +437,7 @@ impl ExpiryPlanner {
             Some(_) if request.wait.is_zero() => PrefixExpiryState::Active,
             Some(_) => PrefixExpiryState::Waiting,
         };
+        let announced = self.record.rule(prefix);
         let progress = self.progress.get(prefix);
         let outlook = self
             .schedule(rule, request)
@@ -473,14 +449,11 @@ impl ExpiryPlanner {
             rule: rule.to_string(),
             after_milliseconds: milliseconds(rule.after()),
             at_latest_milliseconds: rule.at_latest().map(milliseconds),
-            expired_operations: self
-                .record
-                .rule(prefix)
-                .map_or(0, |announced| announced.expired_operations),
+            expired_operations: announced.map_or(0, |it| it.expired_operations),
             next_time_micros: outlook.map_or(0, |outlook| outlook.next_time.0),
             next_operations: outlook.and_then(|outlook| outlook.next_operations),
             hold: outlook.and_then(|outlook| outlook.hold.clone()),
-            unfinished_operations: progress.map_or(0, |progress| progress.unfinished_operations),
+            unfinished_operations: announced.and_then(|it| it.unfinished_operations).unwrap_or(0),
             ..Default::default()
         }
     }

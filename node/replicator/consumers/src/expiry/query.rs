@@ -1,7 +1,5 @@
 //! The effects of expiry, and the results of its queries.
 
-use std::sync::Arc;
-
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryRecord;
@@ -16,17 +14,6 @@ pub enum ExpiryEffect {
     Query(ExpiryQueryId, ExpiryQuery),
     /// Send this response to the node.
     Respond(v1::ExpiryReviewResponse),
-    /// Log and count that the second age of a rule takes operations which a consumer has not finished.
-    UnfinishedExpire {
-        /// The name of the consumer.
-        consumer: Arc<str>,
-        /// The prefix of the rule.
-        prefix: String,
-        /// The number of operations.
-        operations: u64,
-        /// The committed cutoff.
-        through: OperationIndex,
-    },
 }
 
 /// Identifies a query.
@@ -72,8 +59,8 @@ pub enum ExpiryQueryResult {
     Record(ExpiryRecord, UnixMicros),
     /// The operations of the prefix.
     Span(KeptOperationSpan),
-    /// No schedule of the prefix is pending up to this index.
-    FinishedThrough(OperationIndex),
+    /// No schedule of the prefix is pending up to this index. If one that follows holds finished operations back, this has the first of them.
+    FinishedThrough(OperationIndex, Option<TimedOperationIndex>),
     /// A number for each list.
     Counts(Vec<u64>),
     /// The log cannot be read now.

@@ -3,12 +3,14 @@
 //! The position is valid for the operations that the walk has seen, and goes back if a new operation could have a lower key. A cursor
 //! has to be valid for ever, so it stays at or below the lowest key that a future operation can have.
 
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::ScheduleWalkLimits;
+use super::held::HeldSchedules;
 
 /// The lowest key above this one.
 pub(super) fn key_after(key: ScheduleKey) -> ScheduleKey {
@@ -21,8 +23,9 @@ pub(super) fn key_after(key: ScheduleKey) -> ScheduleKey {
 #[derive(Debug)]
 pub(super) struct ScheduleCursorTracker {
     limits: ScheduleWalkLimits,
-    /// No setting that was seen and has a lower key is pending at the end of the node's log.
+    /// No setting that was seen and has a lower key is pending at the end of the node's log, unless it is held.
     pub(super) position: ScheduleKey,
+    held: Option<HeldSchedules>,
     /// The time of the last operation that was seen, and the index after it.
     lowest_future_key: ScheduleKey,
     /// `None` until an operation was seen.
@@ -38,6 +41,7 @@ impl ScheduleCursorTracker {
         Self {
             limits,
             position: ScheduleKey::default(),
+            held: None,
             lowest_future_key: ScheduleKey::default(),
             stored: None,
             milestone: ScheduleKey::default(),
@@ -79,16 +83,32 @@ impl ScheduleCursorTracker {
         }
     }
 
+    pub(super) fn hold(&mut self, held: HeldSchedules) {
+        self.held = Some(self.held.map_or(held, |earlier| earlier.merged(held)));
+    }
+
+    /// Goes back to the held schedules if one may be due at this log time.
+    pub(super) fn release(&mut self, now: UnixMicros, corrections: &ClockCorrections) {
+        if let Some(held) = self.held.take_if(|held| held.may_be_due(now, corrections)) {
+            self.position = self.position.min(held.first);
+            self.milestone = self.milestone.min(self.position);
+        }
+    }
+
+    fn up_to_held(&self, key: ScheduleKey) -> ScheduleKey {
+        self.held.map_or(key, |held| key.min(held.first))
+    }
+
     /// The cursor to store for a position.
     pub(super) fn cursor_at(&self, position: ScheduleKey) -> Option<ScheduleCursor> {
-        let key = position.min(self.lowest_future_key);
+        let key = self.up_to_held(position.min(self.lowest_future_key));
         plant!(CursorPassesLogTime, let key = position);
         self.stored.map(|stored| ScheduleCursor { key, ..stored })
     }
 
     /// The cursor for an operation of its own, if one is due. In an idle log, the first such operation only brings the time up to date.
     pub(super) fn take_due_cursor(&mut self, now: MonotonicTime) -> Option<ScheduleCursor> {
-        if now < self.next_operation || self.stored?.key >= self.milestone {
+        if now < self.next_operation || self.stored?.key >= self.up_to_held(self.milestone) {
             return None;
         }
         self.next_operation = now + self.limits.cursor_interval;

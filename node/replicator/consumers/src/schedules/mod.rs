@@ -5,6 +5,7 @@
 //! Between rounds, no schedule is in memory.
 
 mod cursor;
+mod held;
 mod pacing;
 mod query;
 mod walk;

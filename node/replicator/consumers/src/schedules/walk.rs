@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_planted::plant;
 use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_raft::ids::OperationIndex;
@@ -16,6 +17,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::ScheduleWalkLimits;
 use super::cursor::{ScheduleCursorTracker, key_after};
+use super::held::HeldSchedules;
 use super::pacing::WriterTurn;
 use super::query::{ScheduleQuery, ScheduleQueryResult};
 
@@ -66,6 +68,9 @@ pub(super) struct EpochScheduleWalk {
     cursor: ScheduleCursorTracker,
     /// The log time of this round.
     time: UnixMicros,
+    corrections: ClockCorrections,
+    /// The last round has left no backlog. Only then does the walk go back to held schedules, so that they cannot starve later ones.
+    has_caught_up: bool,
     /// The end of the node's log at that time.
     through: OperationIndex,
     round_began: MonotonicTime,
@@ -85,6 +90,8 @@ impl EpochScheduleWalk {
             request: None,
             cursor: ScheduleCursorTracker::new(now, limits),
             time: UnixMicros(0),
+            corrections: ClockCorrections::default(),
+            has_caught_up: false,
             through: OperationIndex(0),
             round_began: now,
             key_count: limits.keys_max,
@@ -190,6 +197,10 @@ impl EpochScheduleWalk {
 
     fn begin_round(&mut self, now: MonotonicTime, outcome: DueScheduleBatchOutcome) {
         self.time = outcome.time;
+        self.corrections = outcome.corrections;
+        if std::mem::take(&mut self.has_caught_up) {
+            self.cursor.release(self.time, &self.corrections);
+        }
         self.through = outcome.last_index;
         let last = self.through;
         let first = self.cursor.first_unseen().unwrap_or(last);
@@ -263,7 +274,7 @@ impl EpochScheduleWalk {
             }
             return;
         };
-        self.reached_time = Some(first.time);
+        self.reach(first.time);
         let mut indexes: Vec<_> = plan.keys.iter().map(|key| key.index).collect();
         indexes.sort_unstable();
         self.phase = ScheduleWalkPhase::AwaitsSettings(plan);
@@ -272,12 +283,20 @@ impl EpochScheduleWalk {
 
     /// Only the last marker has a cursor. The node stops at the first firing that it cannot settle, so that cursor passes none.
     fn send_firings(&mut self, mut plan: ScheduleRoundPlan, settings: &[LogOperation]) {
-        let settings: BTreeMap<_, _> = settings.iter().map(|setting| (setting.index, setting)).collect();
+        let mut due = BTreeMap::new();
+        for setting in settings {
+            if let Some(held) = HeldSchedules::of(setting, self.time, &self.corrections) {
+                self.cursor.hold(held);
+            } else {
+                due.insert(setting.index, setting);
+            }
+        }
+        plan.keys.retain(|key| due.contains_key(&key.index));
         let last = plan.keys.last().copied();
         let with_firing = |key: &ScheduleKey| {
             let cursor = self.cursor.cursor_at(plan.end).filter(|_| Some(*key) == last);
             plant!(CursorInEveryMarker, let cursor = self.cursor.cursor_at(plan.end));
-            let firing = firing_of(settings.get(&key.index)?, cursor)?;
+            let firing = firing_of(due.get(&key.index)?, cursor)?;
             Some((*key, firing))
         };
         let (keys, firings): (Vec<_>, Vec<_>) = plan.keys.iter().filter_map(with_firing).unzip();
@@ -290,12 +309,18 @@ impl EpochScheduleWalk {
     fn finish_round(&mut self, plan: &ScheduleRoundPlan) {
         self.cursor.advance(plan.end, plan.visited);
         self.key_count = plan.next_key_count;
-        self.reached_time = Some(if plan.has_backlog {
+        self.has_caught_up = !plan.has_backlog;
+        self.reach(if plan.has_backlog {
             plan.end.time
         } else {
             self.time
         });
         self.obstacle = ScheduleWalkObstacle::Unspecified;
+    }
+
+    /// The time does not go back, because held schedules are not late.
+    fn reach(&mut self, time: UnixMicros) {
+        self.reached_time = self.reached_time.max(Some(time));
     }
 
     fn batch_of(&self, firings: Vec<ScheduleFiring>) -> DueScheduleBatch {

@@ -3,7 +3,7 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `s` | the settings, as `raftlog.v1.ConsumerSettings`; the field of the delay has the earlier delay, which older versions ignore |
+//! | `s` | the settings, as `raftlog.v1.ConsumerSettings`; the field of the delay has the earlier delay |
 //! | `p` | `position u64` |
 //! | `q` and the subject of an open queue | a [`StoredQueueRow`] without a wait |
 //! | `w` and the subject of an open queue | a [`StoredQueueRow`] with a [`StoredRetryWait`] |
@@ -17,8 +17,7 @@
 //! | `z` and the subject of an open queue | `postponements u32`, and a value as for `w`, if the queue has postponements |
 //! | `o` and the subject of a dormant queue | a [`StoredQueueExtent`], the byte `q`, `w` or `z`, and a value as for that key |
 //!
-//! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 rejects them. The delay has a key of its own
-//! because that version would drop an unknown setting silently, and deliver early. The keys from `m` on need feature level 6.
+//! Numbers are little-endian. The keys from `w` on need feature level 5, and those from `m` on need feature level 6.
 
 pub(crate) mod round;
 mod values;
@@ -222,10 +221,6 @@ impl StoredConsumer {
         let mut values = BTreeMap::new();
         if before.is_none_or(|before| before.settings != self.settings) {
             let mut settings = self.settings.to_wire();
-            // Without this setting, the value stays as version 0.3.0 writes it.
-            settings
-                .attempt_timeout_milliseconds
-                .take_if(|timeout| *timeout == 0);
             settings.delay_milliseconds = self.settings.earlier_delay.map(milliseconds);
             settings.max_leases = None;
             settings.max_rate = None;
@@ -256,7 +251,7 @@ impl StoredConsumer {
             values.insert(DELAY.into(), (!delay.is_zero()).then(|| encode_delay(delay)));
         }
         let limits = self.settings.limits;
-        if before.map(|before| before.settings.limits).unwrap_or_default() != limits {
+        if before.map_or_default(|before| before.settings.limits) != limits {
             let value = limits.has_any().then(|| limits.to_wire().encode_to_vec().into());
             values.insert(LIMITS.into(), value);
         }

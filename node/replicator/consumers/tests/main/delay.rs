@@ -160,13 +160,10 @@ fn a_pull_with_a_longer_delay_gets_nothing_early_and_holds_up_no_other() {
 }
 
 #[test]
-fn a_delay_has_a_limit_and_needs_level_5() {
+fn a_delay_has_a_limit() {
     let mut fixture = ConsumerFixture::new(ConsumerLimits::default());
     assert_eq!(outcome(fixture.declare(delayed(400 * 24 + 1))), "INVALID_REQUEST");
-    fixture.log_time_offset = None;
-    fixture.fail_over();
-    assert_eq!(outcome(fixture.declare(delayed(400 * 24))), "FEATURE_UNAVAILABLE");
-    assert_eq!(outcome(fixture.declare(delayed(0))), "OK");
+    assert_eq!(outcome(fixture.declare(delayed(400 * 24))), "OK");
 }
 
 #[test]

@@ -33,7 +33,6 @@ impl ExpiryFixtureState {
         match effect {
             ExpiryEffect::Query(id, query) => self.query = Some((id, query)),
             ExpiryEffect::Respond(response) => self.status = response.prefixes,
-            ExpiryEffect::UnfinishedExpire { operations, .. } => self.unfinished += operations,
         }
     }
 
@@ -47,6 +46,7 @@ impl ExpiryFixtureState {
 
 impl ConsumerFixture {
     pub(crate) fn commit_expiry(&mut self, record: &ExpiryRecord) {
+        self.expiry.unfinished += record.unfinished.iter().map(|it| it.operations).sum::<u64>();
         self.expiry.record = record.clone().appended_at(self.expiry.request.time.0);
         self.core
             .cutoffs_committed(self.now, &Arc::new(record.cutoffs.clone()));
@@ -123,7 +123,14 @@ impl ConsumerFixture {
             }
             ExpiryQuery::FinishedSchedules { through, .. } => {
                 let before_pending = self.expiry.pending.map(|index| OperationIndex(index - 1));
-                ExpiryQueryResult::FinishedThrough(before_pending.unwrap_or(through))
+                let behind = before_pending.and_then(|before| {
+                    kept(before + 2, through).find(|it| it.subject.starts_with("$schedule/"))
+                });
+                let behind = behind.map(|it| TimedOperationIndex {
+                    index: OperationIndex(it.index),
+                    time: UnixMicros(it.time_micros),
+                });
+                ExpiryQueryResult::FinishedThrough(before_pending.unwrap_or(through), behind)
             }
             ExpiryQuery::Counts(lists) => {
                 let count = |range: &SubjectFilteredLogRange| {
@@ -249,6 +256,11 @@ fn discarded_proposal_counts_no_unfinished_operations() {
     assert_eq!(fixture.review(43), 2);
     assert_eq!(fixture.expiry.unfinished, 2);
     assert_eq!(fixture.expiry.status[0].unfinished_operations, 2);
+    fixture.fail_over();
+    fixture.checkpoints.clear();
+    fixture.review(45);
+    assert_eq!(fixture.expiry.status[0].unfinished_operations, 2);
+    assert!(fixture.checkpoints.iter().all(|it| it.expiry.is_none()));
 }
 
 #[test]
@@ -372,9 +384,13 @@ fn pending_schedule_holds_back_no_job_and_outlasts_the_second_age() {
     fixture.expiry.pending = Some(2);
     assert_eq!(fixture.review_both(10), [0, 0]);
     assert_eq!(fixture.review_both(50), [3, 1]);
+    let hold = fixture.expiry.status[1].hold.clone().unwrap();
+    assert_eq!((&*hold.consumer, hold.index), ("", 2));
+    assert!(hold.held_milliseconds > 29_000, "{hold:?}");
     fixture.expiry.pending = None;
     assert_eq!(fixture.review_both(60), [3, 4]);
     let status = &fixture.expiry.status[1];
+    assert_eq!(status.hold, None);
     assert_eq!(
         (&*status.prefix, status.state(), status.expired_operations),
         ("$schedule/j/", PrefixExpiryState::Active, 3)

@@ -150,20 +150,6 @@ fn attempt_timeout_ends_a_lease_without_progress_and_bars_its_worker_until_it_an
 }
 
 #[test]
-fn attempt_timeout_needs_level_5() {
-    let mut fixture = ConsumerFixture::with("", defaults());
-    fixture.log_time_offset = None;
-    fixture.fail_over();
-    for (milliseconds, expected) in [(0, "OK"), (1_000, "FEATURE_UNAVAILABLE")] {
-        let settings = ConsumerSettings {
-            attempt_timeout_milliseconds: Some(milliseconds),
-            ..defaults()
-        };
-        assert_eq!(outcome(fixture.declare(settings)), expected);
-    }
-}
-
-#[test]
 fn force_ends_a_lease_and_only_other_workers_get_the_queue() {
     let commands: [(CommandFactory, &str); 2] = [
         (|fixture| fixture.drop_request(&[1]), "a:2"),

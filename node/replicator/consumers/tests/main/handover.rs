@@ -41,20 +41,6 @@ fn the_first_checkpoint_deletes_the_stored_leases() {
 }
 
 #[test]
-fn below_level_5_no_lease_and_no_wait_is_stored() {
-    let mut fixture = ConsumerFixture::with("a b", defaults());
-    fixture.log_time_offset = None;
-    fixture.fail_over();
-    let leases = fixture.pull(2, 1);
-    fixture.send_acks(vec![Acknowledgement {
-        delay_milliseconds: Some(60_000),
-        ..ack(&leases[0], Nack)
-    }]);
-    fixture.hand_over();
-    assert_eq!(format_leases(&fixture.pull(10, 1)), "a:1 b:2");
-}
-
-#[test]
 fn a_handover_takes_as_many_checkpoints_as_it_needs_and_no_lease_expires_meanwhile() {
     let mut fixture = ConsumerFixture::new(ConsumerLimits::default());
     let subjects: Vec<_> = (0..1_500).map(|number| format!("{number:0>200}")).collect();
@@ -129,7 +115,7 @@ fn a_long_wait_and_its_attempts_survive_a_crash_and_end_by_the_time_of_the_log()
     fixture.send_acks(vec![later(&leases[0], 600_000), later(&leases[1], 9_000)]);
     fixture.wait(SECOND);
     // The change of leader takes five minutes, which the clock of the next replicator does not show.
-    fixture.log_time_offset = Some(Duration::from_mins(5));
+    fixture.log_time_offset = Duration::from_mins(5);
     fixture.fail_over();
     assert_eq!(fixture.queues(), "a:1 Waiting 1, b:2 Ready 0");
     assert_eq!(fixture.causes().oldest_failing.unwrap().error, "later");

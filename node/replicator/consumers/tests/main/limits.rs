@@ -1,21 +1,10 @@
 //! `max_leases` and `max_rate`.
 
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_proto::v1::LeaseAction::{Ack, Extend, Nack, Park};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{ConsumerLimit, ConsumerSettings};
 
 use crate::rig::{ConsumerFixture, SECOND, defaults, format_leases, leases_of, outcome};
-
-/// Like [`ConsumerFixture::with`], with the features of level 6.
-pub(crate) fn with_open_gate(subjects: &str, settings: ConsumerSettings) -> ConsumerFixture {
-    let mut fixture = ConsumerFixture::new(raftlog_consumers::ConsumerLimits::default());
-    fixture.gate = FeatureGate::Open;
-    fixture.fail_over();
-    fixture.append(subjects);
-    fixture.declare(settings).unwrap();
-    fixture
-}
 
 fn slots(count: u32) -> ConsumerSettings {
     ConsumerSettings {
@@ -33,7 +22,7 @@ fn rate(text: &str) -> ConsumerSettings {
 
 #[test]
 fn only_running_leases_take_slots_and_a_change_applies_at_once() {
-    let mut fixture = with_open_gate("a b c d e f", slots(2));
+    let mut fixture = ConsumerFixture::with("a b c d e f", slots(2));
     let leases = fixture.pull(9, 9);
     assert_eq!(format_leases(&leases), "a:1 b:2");
     let pull = fixture.send(fixture.pull_request(9, 9, 60_000));
@@ -56,7 +45,7 @@ fn only_running_leases_take_slots_and_a_change_applies_at_once() {
 
 #[test]
 fn a_limit_outlasts_a_declaration_without_it_and_counts_inherited_leases() {
-    let mut fixture = with_open_gate("a b", slots(1));
+    let mut fixture = ConsumerFixture::with("a b", slots(1));
     let lease = fixture.lease(1, "a:1");
     fixture.call(fixture.update_request(defaults())).unwrap();
     fixture.hand_over();
@@ -67,7 +56,7 @@ fn a_limit_outlasts_a_declaration_without_it_and_counts_inherited_leases() {
 
 #[test]
 fn an_expired_lease_cannot_be_extended_once_its_slot_is_taken() {
-    let mut fixture = with_open_gate("a b", slots(1));
+    let mut fixture = ConsumerFixture::with("a b", slots(1));
     let expired = fixture.lease(1, "a:1");
     fixture.wait(30 * SECOND);
     fixture.lease(1, "b:2");
@@ -82,7 +71,7 @@ fn a_rate_spaces_single_operations_evenly_from_the_start_of_a_leader() {
         ("30/m", 2 * SECOND),
         ("1000/h", 36 * SECOND / 10),
     ] {
-        let mut fixture = with_open_gate("a a a a", rate(text));
+        let mut fixture = ConsumerFixture::with("a a a a", rate(text));
         fixture.wait(60 * SECOND);
         fixture.fail_over();
         for index in 1..=3 {
@@ -105,7 +94,7 @@ fn a_rate_spaces_single_operations_evenly_from_the_start_of_a_leader() {
 #[test]
 fn idle_time_saves_one_second_or_one_operation_and_commands_add_nothing() {
     for (text, saved) in [("3/s", 3), ("1/h", 1)] {
-        let mut fixture = with_open_gate("a b c d e", rate(text));
+        let mut fixture = ConsumerFixture::with("a b c d e", rate(text));
         fixture.wait(7_300 * SECOND);
         assert_eq!(fixture.pull(9, 9).len(), saved);
         fixture.declare(rate("2/h")).unwrap();
@@ -122,7 +111,7 @@ fn at_the_rate_slow_retries_get_every_fourth_lease() {
         backoff_max_milliseconds: Some(1),
         ..rate("1/s")
     };
-    let mut fixture = with_open_gate("a b c d e f g h i j k l m", settings);
+    let mut fixture = ConsumerFixture::with("a b c d e f g h i j k l m", settings);
     let mut subjects = String::new();
     for _ in 0..12 {
         let lease = leases_of(fixture.call(fixture.pull_request(1, 1, 60_000))).remove(0);
@@ -138,11 +127,11 @@ fn at_the_rate_slow_retries_get_every_fourth_lease() {
 }
 
 #[test]
-fn limits_need_level_6_and_a_valid_form() {
+fn limits_need_a_valid_form() {
     let mut fixture = ConsumerFixture::with("a", defaults());
     for (settings, expected) in [
-        (slots(1), "FEATURE_UNAVAILABLE"),
-        (rate("1/s"), "FEATURE_UNAVAILABLE"),
+        (slots(1), "OK"),
+        (rate("1/s"), "OK"),
         (rate("1/d"), "INVALID_REQUEST"),
         (slots(0), "OK"),
         (rate("0/m"), "OK"),

@@ -3,7 +3,7 @@
 use raftlog_proto::v1::LeaseAction::{Ack, Extend};
 use raftlog_proto::v1::consumer_start::At;
 
-use crate::rig::{ConsumerFixture, defaults, format_leases, leases_of, outcome};
+use crate::rig::{ConsumerFixture, defaults, format_leases, leases_of};
 
 #[test]
 fn running_leases_finish_and_a_waiting_pull_is_served_by_the_resume() {
@@ -35,17 +35,5 @@ fn no_declaration_reset_or_failover_resumes() {
     assert_eq!(fixture.pull(1, 1), []);
     fixture.call(fixture.resume_request()).unwrap();
     fixture.fail_over();
-    fixture.lease(1, "a:1");
-}
-
-#[test]
-fn a_pause_needs_level_5() {
-    let mut fixture = ConsumerFixture::with("a", defaults());
-    fixture.log_time_offset = None;
-    fixture.fail_over();
-    assert_eq!(
-        outcome(fixture.call(fixture.pause_request())),
-        "FEATURE_UNAVAILABLE"
-    );
     fixture.lease(1, "a:1");
 }

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_consumers::ConsumerLimits;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerStall, LeaseAction};
@@ -20,8 +19,6 @@ pub(crate) fn pooled(queues_max: usize, pool_size: usize) -> ConsumerFixture {
 
 pub(crate) fn with_open_pool(limits: ConsumerLimits) -> ConsumerFixture {
     let mut fixture = ConsumerFixture::new(limits);
-    fixture.gate = FeatureGate::Open;
-    fixture.fail_over();
     fixture.declare(defaults()).unwrap();
     fixture
 }
@@ -100,15 +97,11 @@ fn long_subjects_count_by_their_bytes() {
 }
 
 #[test]
-fn closed_pool_stores_no_new_key_and_opens_a_larger_table_whole() {
+fn pool_without_places_stores_no_new_key_and_opens_a_larger_table_whole() {
     let mut fixture = pooled(10, 100);
     append_subjects(&mut fixture, 0..50, 43);
-    for (gate, parked) in [
-        (FeatureGate::Closed, 10),
-        (FeatureGate::Open, 50),
-        (FeatureGate::Closed, 50),
-    ] {
-        fixture.gate = gate;
+    for (size, parked) in [(0, 10), (100, 50), (0, 50)] {
+        fixture.core.resize_pool(size);
         fixture.hand_over();
         park_all(&mut fixture);
         fixture.wait(SECOND);

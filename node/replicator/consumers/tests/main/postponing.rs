@@ -3,7 +3,6 @@
 use raftlog_proto::v1::LeaseAction::{Ack, Nack};
 use raftlog_proto::v1::{Acknowledgement, ConsumerOrder, ConsumerSettings, Lease};
 
-use crate::limits::with_open_gate;
 use crate::pool::pooled;
 use crate::rig::{ConsumerFixture, SECOND, ack, defaults, outcome};
 
@@ -21,7 +20,7 @@ fn a_postponement_keeps_attempts_and_order_and_survives_a_failover() {
         max_attempts: Some(2),
         ..defaults()
     };
-    let mut fixture = with_open_gate("a a", settings);
+    let mut fixture = ConsumerFixture::with("a a", settings);
     let lease = fixture.lease(1, "a:1");
     fixture.end(&lease, Nack);
     fixture.wait(2 * SECOND);
@@ -51,7 +50,7 @@ fn a_postponement_keeps_attempts_and_order_and_survives_a_failover() {
 #[test]
 fn postponed_operations_are_neither_late_nor_runnable_until_the_wait_ends() {
     for order in [ConsumerOrder::Subject, ConsumerOrder::Log] {
-        let mut fixture = with_open_gate(
+        let mut fixture = ConsumerFixture::with(
             "a a",
             ConsumerSettings {
                 order: order.into(),
@@ -83,7 +82,7 @@ fn postponed_operations_are_neither_late_nor_runnable_until_the_wait_ends() {
 
 #[test]
 fn retry_and_drop_end_a_postponement() {
-    let mut fixture = with_open_gate("a a", defaults());
+    let mut fixture = ConsumerFixture::with("a a", defaults());
     for command in [fixture.retry_request(&["a"]), fixture.drop_request(&[1])] {
         let lease = fixture.lease(1, "a:1");
         fixture.send_acks(postponement(&lease, 900));
@@ -95,7 +94,7 @@ fn retry_and_drop_end_a_postponement() {
 #[test]
 fn a_delayed_nack_counts_an_attempt_and_is_failing_only_with_an_error() {
     for (error, failing) in [("", 0), ("busy", 1)] {
-        let mut fixture = with_open_gate("a", defaults());
+        let mut fixture = ConsumerFixture::with("a", defaults());
         let lease = fixture.lease(1, "a:1");
         fixture.send_acks(vec![Acknowledgement {
             delay_milliseconds: Some(60_000),
@@ -111,17 +110,6 @@ fn a_delayed_nack_counts_an_attempt_and_is_failing_only_with_an_error() {
         fixture.end(&lease, Nack);
         assert_eq!(fixture.status().failing, 1);
     }
-}
-
-#[test]
-fn below_level_6_a_postponement_is_a_nack_in_the_released_format() {
-    let mut fixture = ConsumerFixture::with("a", defaults());
-    let lease = fixture.lease(1, "a:1");
-    fixture.send_acks(postponement(&lease, 7_200));
-    fixture.wait(3_600 * SECOND);
-    assert_eq!(fixture.lease(1, "a:1#2").postponements, 0);
-    let wait = fixture.stored().unwrap().rows["a"].wait.unwrap();
-    assert_eq!((wait.cause as u8, wait.postponements), (0, 0));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Redelivery of the operations of one subject.
 
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerLimits};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerLimits, Response};
 use raftlog_proto::v1::LeaseAction::{Ack, Park};
 use raftlog_proto::v1::{ConsumerCaller, ConsumerOrder, ConsumerSettings, ListQueuesRequest};
 use raftlog_raft::ids::OperationIndex;
@@ -128,8 +128,29 @@ fn refusals_change_nothing() {
 }
 
 #[test]
-fn the_log_is_read_only_for_a_caller_who_may_use_the_consumer() {
+fn operations_that_have_never_come_do_not_come_again() {
     let mut fixture = ConsumerFixture::with("a", defaults());
+    fixture.lease(1, "a:1");
+    let call = ConsumerApiCall {
+        caller: fixture.caller.clone(),
+        request: fixture.redeliver_request("b", 1),
+        commit: OperationIndex(2),
+        time: UnixMicros(fixture.now.0),
+        start: Some(Ok(OperationIndex(2))),
+    };
+    fixture.core.call(fixture.now, ConsumerCallId(100), call);
+    fixture.settle();
+    let response = &fixture.responses[&ConsumerCallId(100)];
+    assert!(
+        matches!(response, Ok(Response::Redeliver(response)) if response.queues == 0),
+        "{response:?}"
+    );
+}
+
+#[test]
+fn the_log_is_read_only_for_a_caller_who_may_use_the_consumer_and_within_its_filter() {
+    let mut fixture = ConsumerFixture::with("a", filtered(&["a"], &[]));
+    fixture.lease(1, "a:1");
     let of_owner = ConsumerApiCall {
         caller: fixture.caller.clone(),
         request: fixture.redeliver_request("a", 1),
@@ -141,10 +162,16 @@ fn the_log_is_read_only_for_a_caller_who_may_use_the_consumer() {
         caller: ConsumerCaller::default(),
         ..of_owner.clone()
     };
-    assert!(matches!(
-        fixture.core.call(fixture.now, ConsumerCallId(100), of_stranger),
-        ConsumerCallAdmission::Accepted
-    ));
+    let outside = ConsumerApiCall {
+        request: fixture.redeliver_request("b", 1),
+        ..of_owner.clone()
+    };
+    for (id, call) in [(99, outside), (100, of_stranger)] {
+        assert!(matches!(
+            fixture.core.call(fixture.now, ConsumerCallId(id), call),
+            ConsumerCallAdmission::Accepted
+        ));
+    }
     assert!(matches!(
         fixture.core.call(fixture.now, ConsumerCallId(101), of_owner),
         ConsumerCallAdmission::StartNeeded(_)

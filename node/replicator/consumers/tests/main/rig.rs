@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{
@@ -47,10 +46,8 @@ pub(crate) struct ConsumerFixture {
     pub(crate) filter: Option<v1::ConsumerFilter>,
     /// The delay in its pulls, in milliseconds.
     pub(crate) delay: Option<u64>,
-    /// How far the log time is ahead of `now`, or `None` below feature level 5.
-    pub(crate) log_time_offset: Option<Duration>,
-    /// The gate that the node reports with the log time.
-    pub(crate) gate: FeatureGate,
+    /// How far the log time is ahead of `now`.
+    pub(crate) log_time_offset: Duration,
     /// The number of queues that each narrower filter has discarded.
     pub(crate) discarded_queues: Vec<usize>,
     /// The data of the next operations.
@@ -161,8 +158,7 @@ impl ConsumerFixture {
             worker: String::new(),
             filter: None,
             delay: None,
-            gate: FeatureGate::Closed,
-            log_time_offset: Some(Duration::ZERO),
+            log_time_offset: Duration::ZERO,
             discarded_queues: Vec::new(),
             data: Bytes::from_static(b"data"),
             log: Vec::new(),
@@ -238,12 +234,9 @@ impl ConsumerFixture {
         self.uncommitted = None;
         self.commits = true;
         self.control(ConsumersControl::End);
-        if let Some(offset) = self.log_time_offset {
-            self.control(ConsumersControl::LogTime(
-                UnixMicros(self.now.0) + offset,
-                self.gate,
-            ));
-        }
+        self.control(ConsumersControl::LogTime(
+            UnixMicros(self.now.0) + self.log_time_offset,
+        ));
         let groups = self.table.groups();
         let parts: Vec<_> = groups
             .map(|(name, group)| KvTableGroupChange::replacing(name, group))
@@ -606,7 +599,6 @@ impl ConsumerFixture {
     pub(crate) fn make_due(&mut self, index: u64, hours: u64) {
         self.control(ConsumersControl::LogTime(
             UnixMicros(index * 100) + Duration::from_hours(hours),
-            self.gate,
         ));
     }
 

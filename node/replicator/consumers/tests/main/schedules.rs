@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_application::clock_corrections::{ClockCorrections, LogTimeError};
 use raftlog_consumers::schedules::{
     ScheduleEffect, ScheduleQuery, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
 };
@@ -30,6 +31,7 @@ struct ScheduleWalkFixture {
     walker: ScheduleWalker,
     now: MonotonicTime,
     time: UnixMicros,
+    corrections: ClockCorrections,
     log: Vec<LogOperation>,
     /// The node settles at most this many firings of a batch.
     accepted_max: usize,
@@ -44,6 +46,7 @@ impl ScheduleWalkFixture {
             walker: ScheduleWalker::new(LIMITS),
             now: MonotonicTime(0),
             time: UnixMicros(0),
+            corrections: ClockCorrections::default(),
             log: Vec::new(),
             accepted_max: usize::MAX,
             writes_per_step: 0,
@@ -75,8 +78,12 @@ impl ScheduleWalkFixture {
     }
 
     fn set(&mut self, job: u64, second: u64) {
+        self.set_time(job, ScheduleTime::AtMicros(second * 1_000_000));
+    }
+
+    fn set_time(&mut self, job: u64, time: ScheduleTime) {
         let setting = ScheduleRecord::Setting(ScheduleSetting {
-            time: ScheduleTime::AtMicros(second * 1_000_000),
+            time,
             headers: BTreeMap::new(),
             data: "x".into(),
         });
@@ -143,6 +150,7 @@ impl ScheduleWalkFixture {
             settled,
             time: self.time,
             last_index: OperationIndex(self.log.len() as u64),
+            corrections: self.corrections,
         });
         self.walker.control(self.now, &response);
     }
@@ -268,4 +276,35 @@ fn backlog_leaves_writers_half_of_the_work_or_of_the_time() {
     assert_eq!(steps_for_backlog(0), 41);
     assert_eq!(steps_for_backlog(3), 41, "busy writers have had their share");
     assert_eq!(steps_for_backlog(1), 41 + 9 * 4);
+}
+
+#[test]
+fn wrong_log_time_fires_nothing_early_and_holds_up_no_later_schedule() {
+    const SECOND: u64 = 1_000_000;
+    // After a leap, the clocks are right to show the new time, so a date has come.
+    for (is_lead, fired_at_once) in [(false, &[2, 3][..]), (true, &[3])] {
+        let mut fixture = ScheduleWalkFixture::new();
+        fixture.set_time(1, ScheduleTime::AfterMicros(10 * SECOND));
+        fixture.set(2, 10);
+        fixture.time = UnixMicros(7_200 * SECOND);
+        let corrections = &mut fixture.corrections;
+        let error = if is_lead {
+            &mut corrections.lead
+        } else {
+            &mut corrections.leaps[0]
+        };
+        *error = LogTimeError {
+            noticed: fixture.time,
+            size: Duration::from_hours(2),
+        };
+        fixture.set_time(3, ScheduleTime::AfterMicros(SECOND));
+        fixture.run_seconds(5);
+        assert_eq!(fixture.fired(), fired_at_once);
+        // The cursor of the last firing has not passed the others.
+        fixture.begin_epoch();
+        fixture.run_seconds(4);
+        assert_eq!(fixture.fired(), fired_at_once);
+        fixture.run_seconds(2);
+        assert_eq!(fixture.fired().len(), 3);
+    }
 }

@@ -250,6 +250,8 @@ impl ExecutionLeadership {
         // A snapshot may have been restored since the read began.
         let found = operations.first().map(LogOperation::position);
         if let Some(position) = found.filter(|position| position.index > self.mark.index) {
+            // A mark inside a copied hole has no position. The hole's end serves, because its source has made it below a later mark.
+            self.announce(position.index);
             self.mark = position;
         }
     }

@@ -15,8 +15,9 @@ use std::ops::Range;
 
 use anyhow::bail;
 use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_history::{DiskReadPurpose, ReplicatorLog, ReplicatorLogReader};
+use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
 use raftlog_planted::plant;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
@@ -24,6 +25,7 @@ use raftlog_time::UnixMicros;
 use super::config::ExecutionConfig;
 use super::effect::{ExecutorSnapshotState, ExecutorStateLostError};
 use crate::effect::{ExecutionEffectSink, ExecutorOperationBatch, ExecutorRequest};
+use crate::server_operations::{becomes_tick, replace_by_tick};
 use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
 use attachment::ExecutorLogSyncTracker;
 use copying::ExecutorSnapshotCapturePhase;
@@ -53,7 +55,12 @@ pub struct ExecutionCore {
     covered: OperationIndex,
     /// See [`ExecutionCore::take_counted`].
     counted: Option<Range<OperationIndex>>,
+    /// See [`ExecutionCore::needed_expired_operation`].
     needed_expired_operation: Option<OperationIndex>,
+    /// The cluster's feature level, if it is known to cover all committed operations.
+    feature_level: Option<FeatureLevel>,
+    /// The next operation is one of the server, and `feature_level` has yet to say what a state machine gets for it.
+    awaits_feature_level: bool,
 }
 
 impl ExecutionCore {
@@ -77,6 +84,8 @@ impl ExecutionCore {
             covered: OperationIndex(0),
             counted: None,
             needed_expired_operation: None,
+            feature_level: None,
+            awaits_feature_level: false,
             config,
         }
     }
@@ -189,10 +198,23 @@ impl ExecutionCore {
     /// for those very messages. The nodes' logs are the limit then. And an executor that is ahead needs the very
     /// operations that would be held back.
     pub fn can_catch_up(&self, commit: OperationIndex) -> bool {
-        !self.is_on_leader() && !self.attachment.is_ahead_of(commit) && self.executed().index < commit
+        !self.is_on_leader()
+            && !self.attachment.is_ahead_of(commit)
+            && !self.waits_for_node()
+            && self.executed().index < commit
     }
 
-    /// The operation at which execution has stopped for good, because the log has a hole in its place.
+    fn waits_for_node(&self) -> bool {
+        self.awaits_feature_level || self.needed_expired_operation.is_some()
+    }
+
+    /// Takes the cluster's feature level; `None` if it may not cover all committed operations.
+    pub fn set_feature_level(&mut self, level: Option<FeatureLevel>) {
+        self.feature_level = level;
+        self.awaits_feature_level &= level.is_none();
+    }
+
+    /// An operation that a state machine needs, and in whose place the log has a hole. Execution waits for a state that includes it.
     pub fn needed_expired_operation(&self) -> Option<OperationIndex> {
         self.needed_expired_operation
     }
@@ -203,7 +225,7 @@ impl ExecutionCore {
         !self.outstanding.is_reading()
             && self.attachment.is_in_sync()
             && is_responsible
-            && self.needed_expired_operation.is_none()
+            && !self.waits_for_node()
     }
 
     /// Whether another run of the maximum size would exceed the executor's limits. The executor may still have room for a smaller run.
@@ -272,9 +294,11 @@ impl ExecutionCore {
     }
 
     fn hand_out(&mut self, mut operations: Vec<LogOperation>, effects: &mut dyn ExecutionEffectSink) {
-        if let Some(hole) = operations.iter().find(|operation| operation.is_hole()) {
-            self.needed_expired_operation = Some(hole.first_index());
-            return;
+        if self.config.executor.has_state() {
+            self.prepare_for_state_machine(&mut operations);
+            if operations.is_empty() {
+                return;
+            }
         }
         let stops_at_end = self.copying == ExecutorSnapshotCapturePhase::Draining || self.is_full();
         let submission_end = if stops_at_end {
@@ -297,6 +321,28 @@ impl ExecutionCore {
         }
     }
 
+    /// Replaces the server's own operations by ticks, and removes the operations that a state machine cannot get yet.
+    fn prepare_for_state_machine(&mut self, operations: &mut Vec<LogOperation>) {
+        if let Some(hole) = operations.iter().find(|operation| operation.is_hole()) {
+            self.needed_expired_operation = Some(hole.first_index());
+            return operations.clear();
+        }
+        match self.feature_level {
+            Some(level) if level >= FeatureLevel::ANY_EXECUTOR => {
+                let replaced = operations.iter_mut().filter(|operation| becomes_tick(operation));
+                replaced.for_each(replace_by_tick);
+            }
+            // Other members may run a version that passes them on, and all states have to agree.
+            Some(_) => {}
+            None => {
+                if let Some(first) = operations.iter().position(becomes_tick) {
+                    self.awaits_feature_level = true;
+                    operations.truncate(first);
+                }
+            }
+        }
+    }
+
     /// The executor reports that it has executed everything up to `through`.
     pub fn done(&mut self, through: OperationIndex) {
         self.outstanding.done(through);
@@ -306,6 +352,7 @@ impl ExecutionCore {
     pub fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
         self.outstanding.revoke();
         self.attachment.attached(applied, cluster);
+        self.needed_expired_operation.take_if(|needed| *needed <= applied);
         self.outputs.connection_changed();
     }
 
@@ -345,6 +392,9 @@ impl ExecutionCore {
         log: &mut ReplicatorLogReader<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Result<(), ExecutorStateLostError> {
+        if self.needed_expired_operation.is_some() {
+            return Ok(());
+        }
         self.attachment
             .adopt_when_known(&self.config, &mut self.outstanding, log, effects)
     }
@@ -356,9 +406,11 @@ impl ExecutionCore {
         base: OperationIndex,
         effects: &mut dyn ExecutionEffectSink,
     ) {
+        // The state ends inside a hole. The executor may have reported another state since the read began.
         if let Some(hole) = operations
             .first()
             .filter(|found| found.first_index() < found.index)
+            && self.applied() == Some(hole.first_index())
         {
             self.needed_expired_operation = Some(hole.first_index() + 1);
         }
@@ -439,14 +491,27 @@ impl ExecutionCore {
         }
     }
 
-    /// The operations that were executed before the cluster was restored count as executed as soon as they are committed, so that the
-    /// commit position and the executed position reach the disk together. A state machine skips none, because it needs them for its state.
-    pub fn skip_restored(&mut self, log: &ReplicatorLog) {
-        let index = self.executed_by_parent.min(log.commit().index);
-        if index > self.outstanding.given().index
-            && !self.config.executor.has_state()
-            && let Some(position) = log.position(index)
-        {
+    /// Counts operations as executed as soon as they are committed, so that the commit position and the executed position reach the disk
+    /// together. `before` is the previous commit index. A state machine skips none, because it needs them for its state.
+    ///
+    /// These are the operations that were executed before the cluster was restored, and those up to `new_member_after`. The latter only
+    /// count if no earlier operation waits, so that a member that lags skips nothing.
+    pub fn skip_executed_elsewhere(
+        &mut self,
+        before: OperationIndex,
+        new_member_after: OperationIndex,
+        log: &ReplicatorLogReader<'_>,
+    ) {
+        let mut through = self.executed_by_parent;
+        if !self.is_on_leader() && self.executed().index == before {
+            through = through.max(new_member_after);
+        }
+        let index = through.min(log.commit());
+        if index <= self.outstanding.given().index || self.config.executor.has_state() {
+            return;
+        }
+        let end_of_hole = || Some(log.cached(index, index, 1)?.first()?.position());
+        if let Some(position) = log.known_position(index, self.executed()).or_else(end_of_hole) {
             self.outstanding.continue_after(position);
         }
     }
@@ -454,11 +519,12 @@ impl ExecutionCore {
     /// The executor has the state of a snapshot within the log, which it lacked.
     pub fn state_restored(&mut self, position: OperationPosition) {
         self.outstanding.continue_after(position);
+        self.needed_expired_operation = None;
     }
 
     /// A snapshot has replaced the log.
     pub fn log_restored(&mut self, position: OperationPosition) {
-        self.outstanding.continue_after(position);
+        self.state_restored(position);
         self.leadership.restored(position);
         self.held = self.held.map(|_| position);
     }

@@ -11,7 +11,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 pub(super) struct OutstandingOperations {
     /// Everything up to here is executed. It goes back only by [`OutstandingOperations::continue_after`].
     executed: OperationPosition,
-    /// Consecutive operations directly after `executed`, each with its weight.
+    /// Consecutive operations and holes directly after `executed`, each with its weight.
     handed_out: VecDeque<(OperationPosition, usize)>,
     /// The sum of those weights.
     bytes: usize,
@@ -47,10 +47,9 @@ impl OutstandingOperations {
             executed <= given && given <= commit,
             "executed {executed} <= given {given} <= commit {commit}"
         );
-        assert_eq!(
-            given - executed,
-            self.operations() as u64,
-            "the outstanding operations have no gaps"
+        assert!(
+            given - executed >= self.operations() as u64,
+            "each outstanding operation or hole covers an index"
         );
         assert_eq!(self.bytes == 0, self.is_idle(), "only operations have weight");
     }
@@ -97,7 +96,7 @@ impl OutstandingOperations {
     }
 
     pub(super) fn hand_out(&mut self, run: &[LogOperation]) {
-        let found = run.first().map(|first| first.index);
+        let found = run.first().map(LogOperation::first_index);
         assert_eq!(
             found,
             Some(self.given().index + 1),

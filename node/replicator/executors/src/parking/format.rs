@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | file `parked` | one [`ParkedOperationsManifest`] |
 //! | file `parked-a` or `parked-b` | a [copy](encode_copy) of each operation, up to the length in the manifest |
-//! | file `parked-errors` | one with the [latest failures](encode_errors), which version 0.2.0 ignores |
+//! | file `parked-errors` | one with the [latest failures](encode_errors) |
 //! | state in a snapshot, after its header | the set, and then the frames of such a file |
 
 use anyhow::{Context as _, anyhow, bail};

@@ -24,8 +24,10 @@
 
 mod commands;
 mod durability;
+mod expiry;
 mod files;
 mod format;
+mod missing_copies;
 mod store;
 mod view;
 
@@ -52,6 +54,8 @@ use crate::scheduler::{
 };
 use commands::PendingAdminCommands;
 use durability::{ParkedOperationsDurability, ParkedOperationsDurabilityWait, ParkedOperationsSavePhase};
+use expiry::FirstExpiredParked;
+use missing_copies::MissingCopySearch;
 
 pub use files::PARKING_FILES;
 use format::ParkedFailureRecord;
@@ -91,6 +95,8 @@ pub struct ParkedOperationsCore {
     counts: ParkedOperationCounts,
     /// How often the whole set was counted: after each save, and when an epoch began or ended.
     revision: u64,
+    missing_copies: MissingCopySearch,
+    first_expired: Option<FirstExpiredParked>,
 }
 
 #[derive(Debug)]
@@ -116,7 +122,7 @@ struct ParkedOperationsEpochState {
 #[derive(Debug)]
 struct ParkedOperationsNodeUpdates {
     stream: ReplicatorStreamId,
-    /// `None` from a node of an earlier version.
+    /// `None` until the node has sent a set, or begun an epoch.
     parking: Option<CommittedParkedOperations>,
     leading: LeadershipUpdate,
     /// The value of `leading` that execution was last told.
@@ -188,6 +194,8 @@ impl ParkedOperationsCore {
             commands: PendingAdminCommands::default(),
             counts: ParkedOperationCounts::default(),
             revision: 0,
+            missing_copies: MissingCopySearch::NotBegun,
+            first_expired: None,
         };
         if parking.store.is_outdated() {
             parking.settled_changed();
@@ -301,6 +309,9 @@ impl ParkedOperationsCore {
             return;
         }
         self.through = leading.execute_after;
+        if self.missing_copies == MissingCopySearch::AwaitsSet {
+            self.missing_copies = MissingCopySearch::Ended;
+        }
         if let Some(set) = set {
             if !Arc::ptr_eq(&set, &self.settled) && set != self.settled {
                 self.settled_changed();
@@ -318,8 +329,9 @@ impl ParkedOperationsCore {
         if self.is_settled_saved() {
             self.cleared = self.through;
         }
-        let may_begin =
-            self.is_settled_saved() && self.obstacle() != Some(OperationParkingBlockedReason::FlagMissing);
+        let may_begin = self.is_settled_saved()
+            && !self.is_searching_copies()
+            && self.obstacle() != Some(OperationParkingBlockedReason::FlagMissing);
         let ParkedOperationsNodeUpdates {
             leading, forwarded, ..
         } = self.node.as_mut()?;
@@ -675,6 +687,7 @@ impl ParkedOperationsCore {
         }
         self.store
             .forget_details(self.epoch.as_ref().map(|epoch| &epoch.visible));
+        self.look_for_missing_copies();
         self.count();
     }
 
@@ -718,6 +731,9 @@ impl ParkedOperationsCore {
         if let Some(position) = self.store.take_snapshot() {
             self.settled = Arc::clone(self.store.set());
             self.through = self.through.max(position);
+            if self.needed_snapshot().is_some() {
+                self.missing_copies = MissingCopySearch::AwaitsSet;
+            }
         } else if let Some(epoch) = self
             .epoch
             .as_mut()
@@ -726,6 +742,10 @@ impl ParkedOperationsCore {
             let set = Arc::make_mut(&mut epoch.set);
             plant!(ParkedReplaced, set.truncate(OperationIndex(0)));
             set.forget_through(position);
+        } else if self.config.is_on_leader() && !self.store.has_incoming() && self.through < position {
+            // The log begins later without a snapshot. That moves the mark, and no set tells what has become of the operations before.
+            Arc::make_mut(&mut self.settled).forget_through(position);
+            self.through = position;
         } else {
             return false;
         }

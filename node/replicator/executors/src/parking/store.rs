@@ -18,7 +18,7 @@ use super::files::{ParkedOperationFrames, ParkedOperationsFileSet, STEP_BYTES};
 use super::format::{self, ParkedFailureRecord, ParkedOperationsManifest};
 use crate::config::ExecutionConfig;
 use crate::effect::{ExecutionEffectSink, ExecutorRequest, ExecutorSnapshotState};
-use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
+use crate::snapshot_header::STATE_HEADER_BYTES;
 
 /// One read from the log covers at most this many operations, most of which may not be parked.
 const READ_OPERATIONS_MAX: u64 = 1_024;
@@ -42,11 +42,7 @@ impl ParkedOperationDetails {
         Self {
             subject: operation.subject().to_owned(),
             weight: operation.weight(),
-            time: operation
-                .attributes
-                .as_ref()
-                .map(|it| it.time)
-                .unwrap_or_default(),
+            time: operation.attributes.as_ref().map_or_default(|it| it.time),
             failures,
         }
     }
@@ -115,7 +111,7 @@ impl ParkedOperationsStore {
         let (mut files, found) = ParkedOperationsFileSet::open(disk, |operation, failures| {
             details.insert(operation.index, ParkedOperationDetails::of(operation, failures));
         })?;
-        if config.executor == ExecutorKind::None {
+        if !config.executor.can_park_or_skip() {
             // No erasure would reach them.
             files.remove_leftovers(disk)?;
         }
@@ -309,7 +305,9 @@ impl ParkedOperationsStore {
         }
         let mut bytes = 0;
         for operation in operations {
-            if let Some(index) = missing.pop_front_if(|index| *index == operation.index) {
+            if let Some(index) = missing.pop_front_if(|index| *index == operation.index)
+                && !operation.is_hole()
+            {
                 let details = self.details.entry(index);
                 let details = details.or_insert_with(|| {
                     ParkedOperationDetails::of(&operation, ParkedFailureRecord::default())

@@ -7,6 +7,7 @@ use raftlog_replicate_log::NotExecutedReason;
 use raftlog_time::UnixMicros;
 
 use super::ParkedOperationsCore;
+use super::missing_copies::MissingCopySearch;
 use crate::scheduler::{ParkedOperationMetadata, ParkedOperationSelection, ParkedRetryStatus, ParkedState};
 
 /// A parked operation in a list.
@@ -85,11 +86,6 @@ impl ParkedOperationCounts {
 /// Why a replicator does not park, or does not execute at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OperationParkingBlockedReason {
-    /// The set cannot be replicated.
-    #[error(
-        "with --execute-on leader, operations are parked only from feature level 3 on: see 'raftctl feature-level'"
-    )]
-    FeatureLevel,
     /// The copies cannot be written.
     #[error("the replicator's disk is full: make room")]
     DiskFull,
@@ -110,7 +106,7 @@ pub(super) fn operation_state(state: ParkedState) -> ParkedOperationState {
 
 impl ParkedOperationsCore {
     /// The most recent set that this replicator knows, without drops and skips that are not durable.
-    fn latest(&self) -> &ParkedOperationSet {
+    pub(super) fn latest(&self) -> &ParkedOperationSet {
         self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.visible)
     }
 
@@ -157,6 +153,8 @@ impl ParkedOperationsCore {
     pub fn cause(&self, index: OperationIndex) -> Option<NotExecutedReason> {
         let is_known = match &self.epoch {
             Some(epoch) => index > epoch.set.unknown_through() && !self.is_undecided(index),
+            // The set is that of a snapshot, which may be older than the mark.
+            None if self.missing_copies == MissingCopySearch::AwaitsSet => false,
             None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
         };
         match self.latest().state(index) {
@@ -285,14 +283,12 @@ impl ParkedOperationsCore {
     }
 
     pub(crate) fn obstacle(&self) -> Option<OperationParkingBlockedReason> {
-        if !self.config.parks {
-            (self.latest().parked_count() > 0).then_some(OperationParkingBlockedReason::FlagMissing)
-        } else if self.config.is_on_leader() && !self.is_replicated && self.epoch.is_some() {
-            Some(OperationParkingBlockedReason::FeatureLevel)
-        } else {
+        if self.config.parks {
             self.store
                 .is_full()
                 .then_some(OperationParkingBlockedReason::DiskFull)
+        } else {
+            (self.latest().parked_count() > 0).then_some(OperationParkingBlockedReason::FlagMissing)
         }
     }
 }

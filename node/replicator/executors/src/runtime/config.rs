@@ -22,6 +22,8 @@ const DEAD_LETTERS_BYTES_MAX: u64 = 16 << 20;
 /// The executor and its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecutorConfig {
+    /// No executor was chosen. It prints operations without a subject, and only the sizes of the others.
+    Default,
     /// Prints operations.
     Log,
     /// Does nothing with operations.
@@ -63,7 +65,7 @@ impl ExecutorConfig {
     /// The kind that the core knows.
     pub fn kind(&self) -> ExecutorKind {
         match self {
-            Self::Log => ExecutorKind::Log,
+            Self::Default | Self::Log => ExecutorKind::Log,
             Self::None => ExecutorKind::None,
             Self::Http { .. } => ExecutorKind::Http,
             Self::Exec { .. } => ExecutorKind::Exec,
@@ -74,8 +76,23 @@ impl ExecutorConfig {
     /// The settings of the scheduler, for the executors that have one.
     pub(super) fn schedule(&self) -> Option<&scheduler::DeliverySchedulerConfig> {
         match self {
-            Self::Log | Self::None | Self::StateMachine { .. } => None,
+            Self::Default | Self::Log | Self::None | Self::StateMachine { .. } => None,
             Self::Http { delivery, .. } | Self::Exec { delivery, .. } => Some(&delivery.schedule),
+        }
+    }
+
+    /// Which replicators execute, given the value of `--execute-on`. The error is one line.
+    pub fn placement(&self, execute_on: Option<ExecutorPlacement>) -> anyhow::Result<ExecutorPlacement> {
+        match (self, execute_on) {
+            (Self::StateMachine { .. }, Some(ExecutorPlacement::Leader)) => bail!(
+                "--execute-on leader cannot be combined with --executor state-machine, because every state machine has to apply \
+                 all operations: omit --execute-on, or give --execute-on every-node"
+            ),
+            (Self::Http { url, .. }, None) if !url.is_loopback() => bail!(
+                "--executor http needs --execute-on, because --http-url is not on this host: give --execute-on leader to post each \
+                 operation once for the cluster, or --execute-on every-node to post it once from each member"
+            ),
+            _ => Ok(execute_on.unwrap_or(ExecutorPlacement::EveryNode)),
         }
     }
 
@@ -104,7 +121,8 @@ impl ExecutorConfig {
     /// The error is one line with the flag and a valid value.
     pub fn from_flags(mut flags: ExecutorFlags) -> anyhow::Result<Self> {
         reject_flags_without_effect(&flags)?;
-        Ok(match flags.executor {
+        Ok(match flags.kind() {
+            ExecutorKind::Log if flags.executor.is_none() => Self::Default,
             ExecutorKind::Log => Self::Log,
             ExecutorKind::None => Self::None,
             ExecutorKind::StateMachine => Self::StateMachine {
@@ -146,7 +164,7 @@ fn delivery_config(flags: &ExecutorFlags) -> anyhow::Result<DeliveryExecutorConf
         }
     }
     if flags.batch.is_some()
-        && flags.executor == ExecutorKind::Exec
+        && flags.kind() == ExecutorKind::Exec
         && flags.exec_mode != Some(SubprocessInputMode::Lines)
     {
         bail!("--batch has no effect with --exec-mode operation: leave it out, or give --exec-mode lines");
@@ -217,11 +235,11 @@ fn reject_flags_without_effect(flags: &ExecutorFlags) -> anyhow::Result<()> {
         (flags.park_after.is_some(), "--park-after", DELIVERY_EXECUTORS),
         (flags.parked_max.is_some(), "--parked-max", DELIVERY_EXECUTORS),
     ] {
-        if given && !executors.contains(&flags.executor) {
+        if given && !executors.contains(&flags.kind()) {
             let names: Vec<_> = executors.iter().map(ExecutorKind::to_string).collect();
             bail!(
                 "{flag} has no effect with --executor {}: leave it out, or give --executor {}",
-                flags.executor,
+                flags.kind(),
                 names.join(" or ")
             );
         }
@@ -259,7 +277,8 @@ mod tests {
 
     #[test]
     fn defaults_are_as_documented() {
-        assert_eq!(config(""), Ok(ExecutorConfig::Log));
+        assert_eq!(config(""), Ok(ExecutorConfig::Default));
+        assert_eq!(config("--executor log"), Ok(ExecutorConfig::Log));
         assert_eq!(config("--executor none"), Ok(ExecutorConfig::None));
         assert_eq!(
             config("--executor state-machine"),
@@ -303,6 +322,25 @@ mod tests {
             config(r#"--executor exec --exec-command ["other"] -- do --it"#).as_ref(),
             Ok(&expected)
         );
+    }
+
+    #[test]
+    fn a_url_beyond_loopback_needs_a_placement() {
+        for (host, is_local) in [
+            ("127.0.0.1:80", true),
+            ("127.8.0.1", true),
+            ("LocalHost", true),
+            ("[::1]:80", true),
+            ("[::ffff:127.0.0.1]", true),
+            ("localhost.example.com", false),
+            ("localhost@example.com", false),
+            ("192.0.2.1", false),
+            ("[2001:db8::1]", false),
+        ] {
+            let config = config(&format!("--executor http --http-url http://{host}/")).unwrap();
+            assert_eq!(config.placement(None).is_ok(), is_local, "{host}");
+            assert!(config.placement(Some(ExecutorPlacement::EveryNode)).is_ok());
+        }
     }
 
     #[test]

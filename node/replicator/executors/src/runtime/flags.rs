@@ -19,14 +19,10 @@ pub(super) const DEAD_LETTERS_MIN: u64 = 4 << 20;
 /// The executor and its settings.
 #[derive(Debug, Clone, Args)]
 pub struct ExecutorFlags {
-    /// Executor of committed operations
-    #[arg(
-        long,
-        env = "REPLICATOR_EXECUTOR",
-        value_name = "EXECUTOR",
-        default_value = "log"
-    )]
-    pub executor: ExecutorKind,
+    /// Executor of committed operations. The data directory remembers http, exec and state-machine, and then needs this flag [default:
+    /// like log, but of an event with a subject it prints only the size, at a limited rate]
+    #[arg(long, env = "REPLICATOR_EXECUTOR", value_name = "EXECUTOR")]
+    pub executor: Option<ExecutorKind>,
 
     /// Address of the state machine, with --executor state-machine
     #[arg(
@@ -99,6 +95,13 @@ pub struct ExecutorFlags {
     /// Command that executes operations, with --executor exec
     #[arg(last = true, value_name = "COMMAND")]
     pub(super) command: Vec<OsString>,
+}
+
+impl ExecutorFlags {
+    /// The kind of the chosen executor, or of the default executor.
+    pub fn kind(&self) -> ExecutorKind {
+        self.executor.unwrap_or(ExecutorKind::Log)
+    }
 }
 
 /// How a command receives operations.

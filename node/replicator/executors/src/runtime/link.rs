@@ -15,13 +15,16 @@ use super::query::PendingExecutorQuery;
 #[tonic::async_trait]
 pub trait ExecutorLogSource: Send + Sync {
     /// Committed operations from `from` on: as many as fit into `bytes_max`, and at least one if `from` is committed. `None` if the
-    /// process is stopping.
+    /// process is stopping. They include expired operations that are no holes yet, which an executor still gets.
     async fn read(
         &self,
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
     ) -> Option<Result<Vec<LogOperation>, OperationFetchError>>;
+
+    /// Turns the expired operations into holes, as clients have to see them.
+    fn mask_expired(&self, operations: Vec<LogOperation>) -> Vec<LogOperation>;
 }
 
 /// The parts of the process that an executor needs.

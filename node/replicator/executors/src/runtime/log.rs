@@ -1,4 +1,7 @@
-//! The `log` executor: a line on stdout for each operation except tombstones. No line is ever dropped.
+//! The `log` executor: a line on stdout for each operation that it does not pass over. No such line is ever dropped.
+//!
+//! The default executor does the same for operations without a subject. Of the others it prints only the size, at a limited rate, and
+//! without waiting for stdout.
 
 use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -9,6 +12,7 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_telemetry::lines::{LogLineQueue, LogOutputFailure};
 use raftlog_telemetry::logging::LogFormat;
+use raftlog_telemetry::rate_limited_log::{RateLimitedLogLine, RateLimitedLogger};
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -16,6 +20,7 @@ use tracing::Level;
 
 use super::escape::shown;
 use crate::runtime::run_tracker::RevocableExecutionBatch;
+use crate::server_operations::is_passed_over;
 
 /// Bytes of lines that are written together; a longer line is written alone.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -32,6 +37,8 @@ pub(super) struct StdoutExecutor {
     pub(super) format: LogFormat,
     pub(super) lines: LogLineQueue,
     pub(super) status: watch::Sender<ExecutorStatus>,
+    /// Present for the default executor.
+    pub(super) size_lines: Option<RateLimitedLogger<EventSizeLine>>,
 }
 
 impl StdoutExecutor {
@@ -71,11 +78,23 @@ impl StdoutExecutor {
                 if (number == 0 || first.is_none()) && run.revoked().is_cancelled() {
                     return;
                 }
-                if first.is_none() {
-                    chunk.reserve((left * LINE_BYTES).min(*chunk_bytes) + LINE_BYTES);
+                match &self.size_lines {
+                    _ if is_passed_over(operation) => {}
+                    Some(size_lines) if !operation.subject().is_empty() => {
+                        size_lines.log(EventSizeLine {
+                            node: self.node,
+                            bytes: operation.data.len(),
+                            index: operation.index,
+                        });
+                    }
+                    _ => {
+                        if chunk.is_empty() {
+                            chunk.reserve((left * LINE_BYTES).min(*chunk_bytes) + LINE_BYTES);
+                        }
+                        self.render(operation, run.leader_term, &mut chunk);
+                    }
                 }
                 left -= 1;
-                self.render(operation, run.leader_term, &mut chunk);
                 let from = *first.get_or_insert(operation.index);
                 last = Some(operation.index);
                 if chunk.len() >= *chunk_bytes {
@@ -96,9 +115,6 @@ impl StdoutExecutor {
     }
 
     fn render(&self, operation: &LogOperation, leader_term: Option<Term>, chunk: &mut String) {
-        if operation.is_erased {
-            return;
-        }
         let line = ExecutedOperationLine {
             node: self.node,
             operation,
@@ -130,6 +146,10 @@ impl StdoutExecutor {
         chunk_bytes: &mut usize,
         executed: &watch::Sender<OperationIndex>,
     ) {
+        if chunk.is_empty() {
+            executed.send_replace(*operations.end());
+            return;
+        }
         let (written, mut left) = oneshot::channel();
         let mut problem = self.lines.problem();
         let began = Instant::now();
@@ -138,8 +158,7 @@ impl StdoutExecutor {
             // Fails only where this task was dropped.
             let _ = written.send(());
         };
-        let lines = (!chunk.is_empty()).then_some(chunk);
-        self.lines.once_written(lines, notify).await;
+        self.lines.once_written(Some(chunk), notify).await;
         let was_written = loop {
             tokio::select! {
                 written = &mut left => break written.is_ok(),
@@ -197,6 +216,26 @@ impl fmt::Display for ExecutedOperationLine<'_> {
     }
 }
 
+/// The log line of the default executor for an event with a subject.
+pub(super) struct EventSizeLine {
+    node: NodeNumber,
+    bytes: usize,
+    index: OperationIndex,
+}
+
+impl RateLimitedLogLine for EventSizeLine {
+    fn index(&self) -> Option<u64> {
+        Some(self.index.0)
+    }
+}
+
+impl fmt::Display for EventSizeLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, bytes, index } = self;
+        write!(f, "Node {node} executes op=<{bytes} bytes> at index={index}")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::{self, Write};
@@ -232,6 +271,7 @@ mod tests {
             format,
             lines: LogLineQueue::to(writer).unwrap(),
             status: watch::channel(ExecutorStatus::default()).0,
+            size_lines: None,
         }
     }
 

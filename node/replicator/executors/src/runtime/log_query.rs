@@ -32,7 +32,7 @@ pub(super) async fn run(
             Err(rejected) => Err(rejected),
             Ok(OperationIndex(0)) => Ok(Bytes::new()),
             Ok(index) => match source.read(index, index, 1).await {
-                Some(fetched) => operation(index, fetched),
+                Some(fetched) => operation(index, fetched.map(|found| source.mask_expired(found))),
                 // The process is stopping.
                 None => return,
             },

@@ -433,7 +433,7 @@ impl SchedulerBacklog {
                 .hold
                 .as_ref()
                 .filter(|_| queue.indexes.front() == Some(&index));
-            let status = hold.map(|hold| hold.status.clone()).unwrap_or_default();
+            let status = hold.map_or_default(|hold| hold.status.clone());
             changes.push(SchedulerParkingChange::Parked { operation, status });
         }
     }

@@ -11,6 +11,7 @@ use raftlog_time::MonotonicTime;
 
 use super::backlog::SchedulerBacklog;
 use super::inherited::InheritedParkedOperations;
+use crate::server_operations::is_passed_over;
 
 /// The most operations that are taken from beyond the window.
 const TAKEN_MAX: usize = 64;
@@ -67,12 +68,12 @@ impl DeliverySchedulerReadAhead {
             self.not_before = now + PAUSE;
             return None;
         };
-        if first.index != self.next(end, backlog) {
+        if first.first_index() != self.next(end, backlog) {
             return None;
         }
         let found = operations.into_iter().find(|operation| {
             self.searched = operation.index;
-            !operation.is_erased
+            !is_passed_over(operation)
                 && !backlog.has_subject(operation.subject())
                 && !self.taken.contains(&operation.index)
                 && !inherited.covers(operation)

@@ -19,7 +19,8 @@
 //! - The operations of a subject are attempted in log order, and never in two attempts at a time. Operations without a subject count as one
 //!   subject, until they are parked.
 //! - At most `parallel` attempts run at a time. With the default settings, operations are attempted in log order.
-//! - Every operation up to the executed index is executed, parked, dropped or skipped. A tombstone counts as executed without an attempt.
+//! - Every operation up to the executed index is executed, parked, dropped or skipped. Tombstones, holes and the server's own operations
+//!   count as executed without an attempt.
 //! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
 //! - An operation is parked only if it has failed permanently, if it follows a parked operation of its subject, or if it has failed before
 //!   and after the success of another subject.
@@ -49,6 +50,7 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
+use crate::server_operations::is_passed_over;
 use attempts::DeliveryAttemptHistory;
 use backlog::SchedulerBacklog;
 use commands::{PendingDeadLetter, UnpersistedAdminCommand};
@@ -223,7 +225,7 @@ impl DeliveryScheduler {
         loop {
             while let Some(operation) = self.window.admit(&self.config) {
                 let is_taken = self.lookahead.reached(operation.index);
-                if !is_taken && !operation.is_erased && !self.inherited.covers(&operation) {
+                if !is_taken && !is_passed_over(&operation) && !self.inherited.covers(&operation) {
                     self.backlog.push(operation);
                 }
             }

@@ -13,7 +13,7 @@ pub enum LogReadError {
     /// The log no longer has the operation.
     #[error(
         "index {from} was dropped: this replicator keeps operations from {first} on, so ask another, or start there (--from {first}) \
-         if a part of the history is enough; --retain-all keeps all future operations, and the other --retain flags set limits"
+         if a part of the history is enough; a replicator without a --retain flag keeps all future operations"
     )]
     Dropped {
         /// The operation that was asked for.
@@ -49,6 +49,12 @@ pub enum LogReadError {
         "resume_token is invalid or incomplete: pass it exactly as a replicator returned it, or give from_index instead"
     )]
     InvalidToken,
+    /// The token is from a watch that may have left out matches of this filter before that operation.
+    #[error(
+        "resume_token is from a watch with another filter, so the earlier operations of the added subjects would be missing: give the \
+         same filter, or start again without the token; if those operations are not needed, start at index {0} (--from {0})"
+    )]
+    WiderFilter(OperationIndex),
     /// A token of another cluster cannot be validated yet.
     #[error(
         "this replicator does not know yet from which cluster its cluster was recovered: try again, or ask another replicator"
@@ -81,7 +87,9 @@ impl From<LogReadError> for Status {
             LogReadError::Damaged(_) | LogReadError::Erased => (Code::Unavailable, reason::NO_REPLICATOR),
             LogReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
             LogReadError::Stopping => (Code::Unavailable, reason::STOPPING),
-            LogReadError::InvalidToken => (Code::InvalidArgument, reason::INVALID_REQUEST),
+            LogReadError::InvalidToken | LogReadError::WiderFilter(_) => {
+                (Code::InvalidArgument, reason::INVALID_REQUEST)
+            }
             LogReadError::UnknownOrigin => (Code::Unavailable, reason::NO_LEADER),
             LogReadError::WrongCluster { .. } => (Code::FailedPrecondition, reason::WRONG_CLUSTER),
             LogReadError::DivergedHistory(_) => (Code::FailedPrecondition, reason::OTHER_PAST),

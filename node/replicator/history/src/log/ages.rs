@@ -32,10 +32,6 @@ pub(crate) struct CommitTimeIndexEntry {
 pub struct CommitTimeIndex(Vec<CommitTimeIndexEntry>);
 
 impl CommitTimeIndex {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// `count u8`, then each as `index u64, milliseconds u64`; little-endian.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(u8::try_from(self.0.len()).expect("there are at most 64 records"));

@@ -76,24 +76,22 @@ impl SealedHistoryState {
     }
 }
 
-/// With cutoffs, which a state of an earlier version follows. Version 0.4.0 rejects it, instead of returning expired operations.
+/// With cutoffs, which a state of an earlier version follows.
 const VERSION_WITH_EXPIRY: u8 = 7;
-/// With chunks. Version 0.3.0 rejects it, instead of taking sealed history for dropped.
+/// With chunks.
 const VERSION: u8 = 6;
 /// A flag of [`VERSION`].
 const IS_PROMISED: u8 = 4;
 
-/// With the attributes of feature level 3. Below that level, earlier versions are written, so that an upgrade can be undone.
+/// With the attributes of feature level 3. Earlier versions are only read.
 const VERSION_WITHOUT_CHUNKS: u8 = 5;
 /// Flags from [`VERSION_WITHOUT_CHUNKS`] on.
 const HAS_MARK: u8 = 1;
 const BASE_CONTINUES: u8 = 2;
 /// With an execution mark and ages.
 const VERSION_WITHOUT_ATTRIBUTES: u8 = 4;
-/// Without a mark.
+/// Without a mark. Version 2 also has no ages.
 const VERSION_WITHOUT_MARK: u8 = 3;
-/// Without ages. A directory without an age limit stays readable for the previous release.
-const VERSION_WITHOUT_AGES: u8 = 2;
 /// Without a base: the log is not compacted.
 const VERSION_WITHOUT_BASE: u8 = 1;
 
@@ -124,15 +122,9 @@ impl ReplicatorDurableState {
             FeatureLevel::EXPIRY
         } else if self.sealed.is_some() {
             FeatureLevel::CHUNKS
-        } else if self.has_attributes() {
-            FeatureLevel::ATTRIBUTES
         } else {
-            FeatureLevel::FIRST
+            FeatureLevel::ATTRIBUTES
         }
-    }
-
-    fn has_attributes(&self) -> bool {
-        self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0
     }
 
     /// See [`SealedHistoryState::is_promised`].
@@ -140,32 +132,23 @@ impl ReplicatorDurableState {
         self.sealed.is_some_and(|sealed| sealed.is_promised)
     }
 
-    /// `version u8, cluster u64 (0: none), member u64 (0: none)`, then commit, executed, base and, if any, the mark, each as
-    /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
+    /// `version u8, flags u8, attributes_from u64, commit_time u64, cluster u64 (0: none), member u64 (0: none)`, then commit, executed,
+    /// base and, if any, the mark, each as an [`OperationPosition`], and then the ages; little-endian. Version 6 has the two positions and
+    /// the three indexes of [`SealedHistoryState`] before the ages.
     ///
-    /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
-    /// always the ages. Version 6 has the two positions and the three indexes of [`SealedHistoryState`] before the ages.
+    /// Versions before 5 lack the three fields after the version, and `attributes_hash` in each position.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
         if !self.expiry.cutoffs().is_empty() {
             out.put_u8(VERSION_WITH_EXPIRY);
             self.expiry.encode(&mut out);
         }
-        let version = match (self.mark, self.ages.is_empty()) {
-            _ if self.sealed.is_some() => VERSION,
-            _ if self.has_attributes() => VERSION_WITHOUT_CHUNKS,
-            (Some(_), _) => VERSION_WITHOUT_ATTRIBUTES,
-            (None, false) => VERSION_WITHOUT_MARK,
-            (None, true) => VERSION_WITHOUT_AGES,
-        };
-        out.put_u8(version);
-        if version >= VERSION_WITHOUT_CHUNKS {
-            let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
-            let promised = if self.is_promised() { IS_PROMISED } else { 0 };
-            out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues | promised);
-            out.put_u64_le(self.attributes_from.0);
-            out.put_u64_le(self.commit_time.0);
-        }
+        out.put_u8(self.sealed.map_or(VERSION_WITHOUT_CHUNKS, |_| VERSION));
+        let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
+        let promised = if self.is_promised() { IS_PROMISED } else { 0 };
+        out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues | promised);
+        out.put_u64_le(self.attributes_from.0);
+        out.put_u64_le(self.commit_time.0);
         out.put_u64_le(self.cluster.map_or(0, ClusterId::get));
         out.put_u64_le(self.member.map_or(0, MemberId::get));
         for position in [self.commit, self.executed, self.base]
@@ -177,21 +160,14 @@ impl ReplicatorDurableState {
                     .flat_map(|sealed| [sealed.last, sealed.unverified]),
             )
         {
-            out.put_u64_le(position.index.0);
-            out.put_u64_le(position.term.0);
-            out.put_u64_le(position.running_hash);
-            if version >= VERSION_WITHOUT_CHUNKS {
-                out.put_u64_le(position.attributes_hash);
-            }
+            position.encode(&mut out);
         }
         if let Some(sealed) = self.sealed {
             out.put_u64_le(sealed.damaged.0);
             out.put_u64_le(sealed.last_erasure.0);
             out.put_u64_le(sealed.erased_through.0);
         }
-        if version >= VERSION_WITHOUT_MARK {
-            self.ages.encode(&mut out);
-        }
+        self.ages.encode(&mut out);
         out.into()
     }
 
@@ -330,8 +306,29 @@ mod tests {
         ages.times()
     }
 
+    /// The state as a directory with one of the versions 1 to 4 has it.
+    fn encode_without_attributes(state: &ReplicatorDurableState, version: u8) -> Bytes {
+        let mut out = vec![version];
+        out.put_u64_le(state.cluster.map_or(0, ClusterId::get));
+        out.put_u64_le(state.member.map_or(0, MemberId::get));
+        let base = (version > VERSION_WITHOUT_BASE).then_some(state.base);
+        for position in [state.commit, state.executed]
+            .into_iter()
+            .chain(base)
+            .chain(state.mark)
+        {
+            out.put_u64_le(position.index.0);
+            out.put_u64_le(position.term.0);
+            out.put_u64_le(position.running_hash);
+        }
+        if version >= VERSION_WITHOUT_MARK {
+            state.ages.encode(&mut out);
+        }
+        out.into()
+    }
+
     #[test]
-    fn state_survives_a_round_trip_and_invalid_states_are_refused() {
+    fn states_of_all_versions_are_read_and_invalid_states_are_refused() {
         let marked = ReplicatorDurableState {
             mark: Some(position(7)),
             ..state(commit_times())
@@ -350,15 +347,26 @@ mod tests {
             base_continues: state.mark.is_some(),
             ..state.clone()
         };
+        let without_base = ReplicatorDurableState {
+            base: OperationPosition::default(),
+            ..state(Arc::default())
+        };
         for (state, version) in [
             (with_attributes(&state(Arc::default())), 5),
             (with_attributes(&marked), 5),
+            (state(Arc::default()), 5),
+            (marked.clone(), 5),
+            (without_base, 1),
             (state(Arc::default()), 2),
             (state(commit_times()), 3),
             (marked, 4),
             (only_marked, 4),
         ] {
-            let bytes = state.encode();
+            let bytes = if version < VERSION_WITHOUT_CHUNKS {
+                encode_without_attributes(&state, version)
+            } else {
+                state.encode()
+            };
             assert_eq!(bytes[0], version);
             assert_eq!(ReplicatorDurableState::decode(bytes.clone()).unwrap(), state);
             for length in 0..bytes.len() {
@@ -372,19 +380,5 @@ mod tests {
                 assert!(ReplicatorDurableState::decode([&[version], &bytes[1..]].concat().into()).is_err());
             }
         }
-    }
-
-    #[test]
-    fn earlier_versions_are_read_and_written_where_possible() {
-        let state = state(Arc::default());
-        let bytes = state.encode();
-        assert_eq!((bytes[0], bytes.len()), (VERSION_WITHOUT_AGES, 89));
-        // The first version ends where the base begins.
-        let before = [&[VERSION_WITHOUT_BASE], &bytes[1..65]].concat();
-        let base = OperationPosition::default();
-        assert_eq!(
-            ReplicatorDurableState::decode(before.into()).unwrap(),
-            ReplicatorDurableState { base, ..state }
-        );
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod recovery;
 pub(crate) mod request;
 pub(crate) mod retention;
 mod rewriting;
+mod schedules;
 mod sealing;
 mod tail;
 pub(crate) mod writing;
@@ -43,22 +44,21 @@ use expiry::{CHANGE_CHUNK_RESERVE, LogExpiryState};
 use reader::ReplicatorLogReader;
 use reading::PendingDiskReads;
 use record::OperationRecord;
-use request::DiskReadPurpose;
-use retention::DistanceFromTail;
 use rewriting::{ChunkRewrite, REWRITE_CHUNK};
+use schedules::PendingScheduleSettings;
 use sealing::{ChunkSealingState, STORE_CHUNK};
 use tail::LogTail;
 use writing::WalWriteState;
 
 /// The time between two calls of [`ReplicatorLog::check_chunks`].
 pub const CHUNK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The default of [`ReplicatorLogConfig::unexecuted_bytes_max`], in segments.
+/// The default of [`ReplicatorLogConfig::unexecuted_bytes_max`], in segments that are not shortened.
 const UNEXECUTED_SEGMENTS: u64 = 3;
 /// A failed write or read of a chunk is repeated at every tenth wake-up, which is once a second by default.
 const WAKES_PER_RETRY: u64 = 10;
 
 /// The operations, and how far they are committed, written and compacted. In every state,
-/// `durable base ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
+/// `durable base ≤ dropped ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
 #[derive(Debug)]
 pub struct ReplicatorLog {
     config: ReplicatorLogConfig,
@@ -71,6 +71,12 @@ pub struct ReplicatorLog {
     sealing_debt: usize,
     erasures: LogErasureState,
     expiry: LogExpiryState,
+    /// Empty without a cap.
+    schedules: PendingScheduleSettings,
+    /// The log has said that a pending schedule stops its cap.
+    has_reported_schedule: bool,
+    /// See [`ReplicatorLog::exceeds_unexecuted_limit`].
+    unexecuted_bytes_max: u64,
     rewrite: Option<Box<ChunkRewrite>>,
     /// The last attempt to seal a chunk has found the disk full.
     lacks_space_for_chunk: bool,
@@ -79,8 +85,10 @@ pub struct ReplicatorLog {
     /// Its first position is `commit`, except between [`ReplicatorLog::commit_to`] and [`ReplicatorLog::finish_commit`].
     tail: LogTail,
     /// The history may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
-    /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
+    /// of the base on disk while a compaction is being written.
     base: OperationPosition,
+    /// The last operation that can no longer be read. It is the base on disk, unless that waits for the space of its chunks.
+    dropped: OperationPosition,
     /// The operation after `base` belongs to the same submission.
     base_continues: bool,
     /// See [`ReplicatorDurableState::attributes_from`].
@@ -103,6 +111,10 @@ impl ReplicatorLog {
         state: ReplicatorDurableState,
         volume_bytes: u64,
     ) -> Self {
+        let segment_bytes = wal.segment_bytes();
+        let unexecuted_bytes_max = config
+            .unexecuted_bytes_max
+            .unwrap_or(UNEXECUTED_SEGMENTS * segment_bytes);
         // The process may have ended after it wrote the state and before it compacted the log.
         wal.compact(state.before_segments().index);
         if state.sealed.is_some() {
@@ -115,7 +127,10 @@ impl ReplicatorLog {
             wal.remove_spares();
         }
         // The ages are only needed with a limit for them.
-        let ages = Some(Arc::clone(&state.ages)).filter(|_| config.retention.age.is_some());
+        let ages = config
+            .cap
+            .and_then(|cap| cap.age)
+            .map(|_| Arc::clone(&state.ages));
         Self {
             config,
             wal,
@@ -125,11 +140,15 @@ impl ReplicatorLog {
             sealing_debt: 0,
             erasures: LogErasureState::default(),
             expiry: LogExpiryState::default(),
+            schedules: PendingScheduleSettings::default(),
+            has_reported_schedule: false,
+            unexecuted_bytes_max: unexecuted_bytes_max.saturating_add(segment_bytes),
             rewrite: None,
             lacks_space_for_chunk: false,
             reading: PendingDiskReads::default(),
             wakes: 0,
             base: state.base,
+            dropped: state.base,
             base_continues: state.base_continues,
             attributes_from: state.attributes_from,
             commit: state.commit,
@@ -144,13 +163,14 @@ impl ReplicatorLog {
     pub fn assert_invariants(&self) {
         let compacted = self.wal.compacted_through();
         let durable_base = self.writing.durable_base().index;
+        let dropped = self.dropped();
         let base = self.base.index;
         let commit = self.commit.index;
         let last = self.last().index;
-        let sealed = self.sealed.map_or(base, |sealed| sealed.last.index);
+        let sealed = self.sealed_through();
         assert!(
-            [durable_base, base, sealed, commit, last].is_sorted(),
-            "durable base {durable_base} <= base {base} <= sealed {sealed} <= commit {commit} <= last {last}"
+            [durable_base, dropped, base, sealed, commit, last].is_sorted(),
+            "durable base {durable_base} <= dropped {dropped} <= base {base} <= sealed {sealed} <= commit {commit} <= last {last}"
         );
         assert!(
             compacted <= self.writing.durable().before_segments().index,
@@ -194,7 +214,17 @@ impl ReplicatorLog {
 
     /// The last operation that can no longer be read.
     pub fn dropped(&self) -> OperationIndex {
-        self.writing.durable_base().index
+        self.dropped.index
+    }
+
+    /// The position of [`ReplicatorLog::dropped`].
+    pub fn before_first(&self) -> OperationPosition {
+        self.dropped
+    }
+
+    /// The last operation that is sealed or dropped.
+    pub fn sealed_through(&self) -> OperationIndex {
+        self.sealed.map_or(self.base, |sealed| sealed.last).index
     }
 
     /// The position of an operation at or above the commit index.
@@ -325,30 +355,6 @@ impl ReplicatorLog {
         &self.compaction
     }
 
-    /// How near an operation is to the first retention limit that it will reach, from 0 to 1. If only other members have it, this
-    /// estimates it by its `age`, and by the size of the operations here.
-    pub fn retention_used(&self, index: OperationIndex, age: Duration) -> f64 {
-        if self.retains_all() {
-            return 0.0;
-        }
-        let first = self.first_index();
-        let commit = self.commit.index;
-        let operations = commit.since(index);
-        let distance = DistanceFromTail {
-            operations,
-            bytes: operations.saturating_mul(self.wal.bytes_per_record_from(index.max(first))),
-            age: if index < first {
-                age
-            } else {
-                self.compaction.ages.age_of(index)
-            },
-        };
-        let size = self
-            .compaction
-            .log_size(&self.config, commit, self.writing.is_disk_full());
-        self.config.retention.used(&size, distance)
-    }
-
     /// A view that cannot change the log.
     pub fn reader(&mut self) -> ReplicatorLogReader<'_> {
         ReplicatorLogReader(self)
@@ -365,14 +371,10 @@ impl ReplicatorLog {
         waiting_bytes < self.config.unpersisted_bytes_max && !self.is_installing()
     }
 
-    /// Whether the operations after `executed` exceed [`ReplicatorLogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
+    /// Whether the operations after `executed` exceed [`ReplicatorLogConfig::unexecuted_bytes_max`]. A log that keeps its history has no such limit.
     pub fn exceeds_unexecuted_limit(&self, executed: OperationIndex) -> bool {
-        let segment = self.wal.segment_bytes();
-        let bytes_max = self
-            .config
-            .unexecuted_bytes_max
-            .unwrap_or(UNEXECUTED_SEGMENTS * segment);
-        !self.retains_all() && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
+        let bytes = || self.chunks.catalog().bytes_beyond(executed) + self.wal.bytes_beyond(executed);
+        !self.keeps_history() && bytes() >= self.unexecuted_bytes_max
     }
 
     /// Adds the operation after the last. The caller has checked that it continues the log. It commits a hole at once, and then
@@ -387,6 +389,9 @@ impl ReplicatorLog {
         self.writing.operation_added(&operation);
         self.erasures.pending.note(&operation);
         self.expiry.uncommitted.note(&operation);
+        if self.config.cap.is_some() {
+            self.schedules.note(&operation);
+        }
         self.add_sealing_debt(&operation);
         self.tail.push(operation);
     }
@@ -400,6 +405,7 @@ impl ReplicatorLog {
         self.writing.truncated(from, &dropped);
         self.erasures.pending.truncate(from);
         self.expiry.uncommitted.truncate(from);
+        self.schedules.truncate(from);
         effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Truncated {
             node: self.config.node,
             from,
@@ -408,13 +414,16 @@ impl ReplicatorLog {
 
     /// Advances the commit index to an operation in the log. The positions before it stay known until
     /// [`ReplicatorLog::finish_commit`], which spares execution a read from disk.
-    pub fn commit_to(&mut self, index: OperationIndex) {
+    pub fn commit_to(&mut self, index: OperationIndex, effects: &mut dyn ReplicatorLogEffectSink) {
         assert!(index > self.commit.index, "the commit index never decreases");
         self.commit = self
             .position(index)
             .expect("the log holds the operations that both logs share");
+        self.schedules.commit(index);
         self.commit_erasures();
-        self.commit_cutoffs();
+        for warning in self.commit_cutoffs() {
+            effects.push(ReplicatorLogEffect::Notice(warning));
+        }
     }
 
     /// Forgets the positions before the commit index, and reports that index.
@@ -477,6 +486,9 @@ impl ReplicatorLog {
     pub fn woken(&mut self) -> Vec<ReplicatorLogDiskEvent> {
         self.writing.woken();
         self.wakes += 1;
+        if self.writing.is_disk_full() {
+            self.compaction.stalled_base = self.base.index;
+        }
         let mut events = Vec::new();
         // On a full disk, the wake-ups are already rare.
         if self.writing.is_disk_full() || self.wakes.is_multiple_of(WAKES_PER_RETRY) {
@@ -507,8 +519,8 @@ impl ReplicatorLog {
 
     /// Returns the disk operations that earlier calls have queued.
     pub fn start_disk_operations(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
-        // A start has to find every pending erasure.
-        if self.config.retain_all && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
+        // A start has to find every pending erasure, and with a cap every pending schedule.
+        if self.config.cap.is_none() && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
             self.wal.checkpoint(self.writing.durable_commit());
         }
         self.wal.verify_in_background();
@@ -594,16 +606,12 @@ impl ReplicatorLog {
         effects: &mut dyn ReplicatorLogEffectSink,
     ) -> Option<OperationPosition> {
         let node = self.config.node;
-        let dropped_before = self.dropped();
         self.writing.written(ticket, &self.tail);
-        self.remove_obsolete_files();
-        if self.dropped() > dropped_before {
-            let first = self.first_index();
-            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::Compacted {
-                node,
-                first,
-            }));
+        if self.writing.durable_base().index > self.dropped() {
+            self.dropped = self.writing.durable_base();
+            self.report_dropped(effects);
         }
+        self.remove_obsolete_files();
 
         let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
         let position = state.base;
@@ -612,6 +620,7 @@ impl ReplicatorLog {
         self.tail = LogTail::at(position);
         self.commit = position;
         self.move_base(position);
+        self.dropped = position;
         self.base_continues = false;
         self.writing.restored(state);
         self.remove_obsolete_files();
@@ -630,7 +639,7 @@ impl ReplicatorLog {
             self.wal.compact(before_segments);
         }
         self.forget_erasures_through(before_segments);
-        self.chunks.drop_through(self.dropped());
+        self.remove_dropped_chunks();
     }
 
     fn move_base(&mut self, base: OperationPosition) {
@@ -639,6 +648,8 @@ impl ReplicatorLog {
             && sealed.last.index < base.index
         {
             sealed.last = base;
+            self.sealing.abandon();
+            self.lacks_space_for_chunk = false;
         }
     }
 
@@ -668,59 +679,5 @@ impl ReplicatorLog {
         };
         let ticket = self.writing.write_state(&mut self.wal, &state);
         self.installing = Some((ticket, state));
-    }
-
-    /// Takes the time, which only [`RetentionLimits::age`](crate::RetentionLimits::age) needs.
-    pub fn tick(&mut self, unix_millis: u64) {
-        if let Some(age) = self.config.retention.age {
-            let dropped = self.dropped();
-            let commit = self.commit.index;
-            self.compaction.ages.tick(unix_millis, age, dropped, commit);
-        }
-    }
-
-    /// Takes the free space of the volume.
-    pub fn free_space_changed(&mut self, free_bytes: u64) {
-        self.compaction
-            .free_space_changed(self.wal.used_bytes() + self.chunk_bytes(), free_bytes);
-    }
-
-    /// The node has snapshots on disk, and needs no operation up to `index` from here.
-    pub fn snapshot_kept(&mut self, index: OperationIndex) {
-        self.compaction.snapshot_kept = index;
-    }
-
-    /// Drops whole chunks and segments that the node does not need, up to `executed`, which no replicator will execute
-    /// again.
-    pub fn compact_when_due(&mut self, executed: OperationIndex) {
-        if self.retains_all() || self.base.index > self.dropped() {
-            return;
-        }
-        let commit = self.commit.index;
-        let disk_full = self.writing.is_disk_full();
-        let due = self.compaction.begin(
-            &mut self.wal,
-            &self.chunks,
-            &self.config,
-            executed,
-            commit,
-            disk_full,
-        );
-        if let Some(through) = due
-            && let Some(operations) = self.reader().read_one(DiskReadPurpose::Compaction, through)
-        {
-            self.base_read_back(&operations, executed);
-        }
-    }
-
-    /// Takes the operation that a compaction has read, and makes it the new base. There is none if a snapshot was restored meanwhile. It
-    /// is ignored if it is above `executed`, which happens if the executor has lost state meanwhile.
-    pub fn base_read_back(&mut self, operations: &[LogOperation], executed: OperationIndex) {
-        self.compaction.read_back();
-        let is_needless = |first: &&LogOperation| first.index > self.base.index && first.index <= executed;
-        if let Some(operation) = operations.first().filter(is_needless) {
-            self.move_base(operation.position());
-            self.base_continues = !operation.ends_submission();
-        }
     }
 }

@@ -24,6 +24,9 @@ pub(super) struct PendingDiskReads {
 impl ReplicatorLog {
     /// Returns the operations, or `None` if they come later. There are none if the first was dropped.
     pub(super) fn read(&mut self, read: DiskReadRequest) -> Option<Vec<LogOperation>> {
+        if read.first <= self.dropped() {
+            return Some(Vec::new());
+        }
         if read.first <= read.last
             && let Some(chunk) = self.chunks.catalog().find(read.first)
         {
@@ -79,6 +82,12 @@ impl ReplicatorLog {
         &mut self,
         (read, result): CompletedChunkRead,
     ) -> Option<ReplicatorLogDiskEvent> {
+        // The erasures that apply to dropped operations may be forgotten.
+        let result = if read.first <= self.dropped() {
+            Ok(Vec::new())
+        } else {
+            result
+        };
         match (
             read.purpose,
             result.map(|operations| self.masked(read.first, operations)),

@@ -20,6 +20,7 @@ use crate::log::erasure::PendingErasures;
 use crate::log::expiry::UncommittedCutoffs;
 use crate::log::identity::ReplicatorNodeBinding;
 use crate::log::record::OperationRecord;
+use crate::log::schedules::PendingScheduleSettings;
 use crate::log::tail::{LogTail, find_position};
 
 /// The state of the log while it is read.
@@ -36,6 +37,8 @@ struct LogRecoveryState {
     unverified_first: Option<LogOperation>,
     erasures: PendingErasures,
     cutoffs: UncommittedCutoffs,
+    /// `None` without a cap.
+    schedules: Option<PendingScheduleSettings>,
     /// The end of the last hole, or 0. That hole may have been truncated.
     last_hole: OperationIndex,
     state: ReplicatorDurableState,
@@ -58,20 +61,19 @@ pub fn open(
         .map_or_else(|| MemberId::random(random), |identity| identity.member);
     let options = WalOptions {
         segment_bytes: config.segment_bytes,
-        // Such a log can drop nothing to make space, and reads need the operations that the nodes store in their reserves.
-        reserved_bytes_max: if config.retain_all {
-            config.unpersisted_bytes_max as u64
-        } else {
-            0
-        },
-        skip_through: config.retain_all.then_some(u64::MAX),
+        // Reads need the operations that the nodes store in their reserves.
+        reserved_bytes_max: config.unpersisted_bytes_max as u64,
+        skip_through: Some(u64::MAX),
         ..WalOptions::new(owner.get())
     };
     let volume_bytes = match disk.execute(&DiskIoOp::Volume)? {
         DiskOpOutcome::Volume(bytes) => bytes,
         other => unreachable!("the size of the volume was asked for, not {other:?}"),
     };
-    let mut recovering = LogRecoveryState::default();
+    let mut recovering = LogRecoveryState {
+        schedules: config.cap.map(|_| PendingScheduleSettings::default()),
+        ..LogRecoveryState::default()
+    };
     let opened = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?));
     if let Some(newer) = recovering.newer_version {
         // The log reports all rejected content as corrupt, with the advice to start empty.
@@ -88,6 +90,8 @@ pub fn open(
     let state = recovering.state.clone();
     let erasures = std::mem::take(&mut recovering.erasures);
     let cutoffs = std::mem::take(&mut recovering.cutoffs);
+    let mut schedules = recovering.schedules.take().unwrap_or_default();
+    schedules.commit(state.commit.index);
     let has_uncommitted_hole = recovering.last_hole > state.commit.index;
     let tail = recovering
         .tail(wal.compacted_through(), recovery.skipped_through.into())
@@ -98,6 +102,7 @@ pub fn open(
         })?;
     let chunks = ChunkStore::open(disk, owner, &state)?;
     let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
+    log.schedules = schedules;
     log.recover_erasures(erasures);
     log.recover_cutoffs(cutoffs);
     if has_uncommitted_hole {
@@ -153,6 +158,9 @@ impl LogRecoveryState {
         self.unverified_first.take_if(|first| first.index >= from);
         self.erasures.truncate(from);
         self.cutoffs.truncate(from);
+        if let Some(schedules) = &mut self.schedules {
+            schedules.truncate(from);
+        }
         Ok(())
     }
 
@@ -171,6 +179,10 @@ impl LogRecoveryState {
         self.positions.push_back(TimestampedLogPosition::of(operation));
         self.erasures.note(operation);
         self.cutoffs.note(operation);
+        if let Some(schedules) = &mut self.schedules {
+            schedules.commit(self.state.commit.index);
+            schedules.note(operation);
+        }
         if operation.is_hole() {
             self.last_hole = operation.index;
         }

@@ -1,18 +1,17 @@
-//! Decides how much of the log is kept for clients that watch, beyond the operations that the node and this
-//! process need.
+//! Decides how much of the log a cap keeps, beyond the operations that the node and this process need.
 //!
-//! Operations are dropped as soon as they exceed any of the limits. The log is dropped by whole segments, so
-//! up to a segment more is kept. Operations that are still needed are never dropped, and operations that
-//! exceed the share of the volume are never kept. Nor are operations whose space others need: the node on the same
-//! volume, and several replicators on one host.
+//! Operations are dropped as soon as they exceed any of the limits. Only whole chunks are dropped, so up to a chunk and a segment more are
+//! kept. Operations that are still needed are never dropped, and operations that exceed the share of the volume are never kept. Nor are
+//! operations whose space others need: the node on the same volume, and several replicators on one host.
 
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::RetentionCap;
 
 /// The log takes at most about one of this many parts of the volume, even if the limits allow more.
 const VOLUME_PARTS: u64 = 4;
-/// How much is kept at most without any limit: a start reads the whole log, about a second per GiB.
+/// How much is kept at most by a cap that names no limit.
 const DEFAULT_BYTES_MAX: u64 = 4 << 30;
 /// One of this many parts of the volume stays free, even if the limits allow more.
 const FREE_PARTS: u64 = 8;
@@ -24,63 +23,46 @@ const TICKS_PER_AGE: u32 = 64;
 const TICK_MIN: Duration = Duration::from_millis(100);
 const TICK_MAX: Duration = Duration::from_secs(10);
 
-/// Limits for the log that is kept for clients that watch. Without any limit,
-/// [`ReplicatorLogConfig::trailing_bytes`](crate::ReplicatorLogConfig::trailing_bytes) applies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RetentionLimits {
-    /// Maximum number of committed operations.
-    pub operations: Option<u64>,
-    /// Maximum time since the commit. Needs [`ReplicatorLog::tick`](crate::ReplicatorLog::tick).
-    pub age: Option<Duration>,
-    /// Maximum size of the log on disk, in bytes.
-    pub bytes: Option<u64>,
+/// The interval for [`ReplicatorLog::tick`](crate::ReplicatorLog::tick); `None` if the cap needs no ticks.
+pub fn age_tick_interval(cap: RetentionCap) -> Option<Duration> {
+    let age = cap.age?;
+    Some((age / TICKS_PER_AGE).clamp(TICK_MIN, TICK_MAX))
 }
 
-impl RetentionLimits {
-    /// The interval for [`ReplicatorLog::tick`](crate::ReplicatorLog::tick); `None` if it is not needed.
-    pub fn tick_interval(&self) -> Option<Duration> {
-        let age = self.age?;
-        Some((age / TICKS_PER_AGE).clamp(TICK_MIN, TICK_MAX))
+/// The part of a log that a cap may drop.
+pub(crate) fn allowance(cap: RetentionCap, log: &LogRetentionInputs) -> LogCompactionBounds {
+    let beyond = |operations| log.commit.saturating_sub(operations);
+    let through = cap
+        .operations
+        .map_or(OperationIndex(0), beyond)
+        .max(log.expired_through);
+    let names_limit = cap.operations.is_some() || cap.age.is_some() || cap.bytes.is_some();
+    let limit = if names_limit {
+        cap.bytes
+    } else {
+        Some(log.trailing_bytes)
+    };
+    LogCompactionBounds {
+        through,
+        keep_bytes: limit.unwrap_or(u64::MAX),
+        room_bytes: if log.disk_full { 0 } else { log.room_bytes },
     }
+}
 
-    fn is_limited(&self) -> bool {
-        self.operations.is_some() || self.age.is_some() || self.bytes.is_some()
-    }
-
-    /// The part of a log that may be dropped.
-    pub(crate) fn allowance(&self, log: &LogRetentionInputs) -> LogCompactionBounds {
-        let beyond = |operations| log.commit.saturating_sub(operations);
-        let through = self
-            .operations
-            .map_or(OperationIndex(0), beyond)
-            .max(log.expired_through);
-        let limit = if self.is_limited() {
-            self.bytes
-        } else {
-            Some(log.trailing_bytes)
-        };
-        LogCompactionBounds {
-            through,
-            keep_bytes: limit.unwrap_or(u64::MAX),
-            room_bytes: if log.disk_full { 0 } else { log.room_bytes },
-        }
-    }
-
-    /// How near an operation is to the first limit that it will reach, from 0 to 1. The volume is always such a limit.
-    #[expect(clippy::cast_precision_loss, reason = "a ratio needs few digits")]
-    pub(crate) fn used(&self, log: &LogRetentionInputs, distance: DistanceFromTail) -> f64 {
-        let ratio = |used: f64, limit: f64| if used < limit { used / limit } else { 1.0 };
-        let allowance = self.allowance(log);
-        let bytes_max = allowance.keep_bytes.min(allowance.room_bytes);
-        let by_operations = self
-            .operations
-            .map(|max| ratio(distance.operations as f64, max as f64));
-        let by_age = self
-            .age
-            .map(|max| ratio(distance.age.as_secs_f64(), max.as_secs_f64()));
-        let by_bytes = ratio(distance.bytes as f64, bytes_max as f64);
-        by_operations.into_iter().chain(by_age).fold(by_bytes, f64::max)
-    }
+/// How near an operation is to the first limit that it will reach, from 0 to 1. The volume is always such a limit.
+#[expect(clippy::cast_precision_loss, reason = "a ratio needs few digits")]
+pub(crate) fn used(cap: RetentionCap, log: &LogRetentionInputs, distance: DistanceFromTail) -> f64 {
+    let ratio = |used: f64, limit: f64| if used < limit { used / limit } else { 1.0 };
+    let allowance = allowance(cap, log);
+    let bytes_max = allowance.keep_bytes.min(allowance.room_bytes);
+    let by_operations = cap
+        .operations
+        .map(|max| ratio(distance.operations as f64, max as f64));
+    let by_age = cap
+        .age
+        .map(|max| ratio(distance.age.as_secs_f64(), max.as_secs_f64()));
+    let by_bytes = ratio(distance.bytes as f64, bytes_max as f64);
+    by_operations.into_iter().chain(by_age).fold(by_bytes, f64::max)
 }
 
 /// How far an operation is from the end of the log.
@@ -97,7 +79,7 @@ pub(crate) fn share_of(volume_bytes: u64) -> u64 {
     volume_bytes / VOLUME_PARTS
 }
 
-/// How much of the log is kept without any limit, in bytes.
+/// The size of a cap that names no limit, in bytes.
 pub(crate) fn default_bytes(volume_bytes: u64) -> u64 {
     share_of(volume_bytes).min(DEFAULT_BYTES_MAX)
 }
@@ -118,7 +100,7 @@ pub(crate) struct LogRetentionInputs {
     pub(crate) commit: OperationIndex,
     /// Operations up to here are older than the limit.
     pub(crate) expired_through: OperationIndex,
-    /// How much is kept without any limit.
+    /// The size of a cap that names no limit.
     pub(crate) trailing_bytes: u64,
     /// How much the volume has room for.
     pub(crate) room_bytes: u64,
@@ -148,8 +130,8 @@ mod tests {
         disk_full: false,
     };
 
-    fn limits(operations: Option<u64>, bytes: Option<u64>) -> RetentionLimits {
-        RetentionLimits {
+    fn limits(operations: Option<u64>, bytes: Option<u64>) -> RetentionCap {
+        RetentionCap {
             operations,
             bytes,
             age: None,
@@ -158,11 +140,11 @@ mod tests {
 
     #[test]
     fn retention_limits_decide_the_allowance() {
-        let aged = RetentionLimits {
+        let aged = RetentionCap {
             age: Some(Duration::from_secs(9)),
-            ..RetentionLimits::default()
+            ..RetentionCap::default()
         };
-        let none = RetentionLimits::default();
+        let none = RetentionCap::default();
         let all = u64::MAX;
         for (name, retention, log, (through, keep_bytes, room_bytes)) in [
             ("no limit", none, LOG, (0, 64, 1000)),
@@ -193,7 +175,7 @@ mod tests {
             ),
             (
                 "age and operations",
-                RetentionLimits {
+                RetentionCap {
                     operations: Some(10),
                     ..aged
                 },
@@ -205,7 +187,7 @@ mod tests {
             ),
             (
                 "age and operations, of which age counts",
-                RetentionLimits {
+                RetentionCap {
                     operations: Some(950),
                     ..aged
                 },
@@ -230,7 +212,7 @@ mod tests {
                 keep_bytes,
                 room_bytes,
             };
-            assert_eq!(retention.allowance(&log), expected, "{name}");
+            assert_eq!(allowance(retention, &log), expected, "{name}");
         }
     }
 
@@ -241,7 +223,7 @@ mod tests {
             bytes: 16,
             age: Duration::from_secs(9),
         };
-        let aged = RetentionLimits {
+        let aged = RetentionCap {
             age: Some(Duration::from_secs(12)),
             ..limits(Some(100), None)
         };
@@ -250,7 +232,7 @@ mod tests {
             ..LOG
         };
         for (name, retention, log, expected) in [
-            ("the default", RetentionLimits::default(), LOG, 0.25),
+            ("the default", RetentionCap::default(), LOG, 0.25),
             ("operations", limits(Some(20), Some(160)), LOG, 0.5),
             ("bytes", limits(Some(100), Some(20)), LOG, 0.8),
             ("the volume", limits(Some(10_000), None), LOG, 0.016),
@@ -258,7 +240,7 @@ mod tests {
             ("beyond a limit", limits(Some(0), None), LOG, 1.0),
             ("a full disk", aged, full, 1.0),
         ] {
-            let used = retention.used(&log, distance);
+            let used = used(retention, &log, distance);
             assert!((used - expected).abs() < 1e-9, "{name}: {used}");
         }
     }
@@ -297,11 +279,11 @@ mod tests {
             (Some(u64::MAX), Some(TICK_MAX)),
         ] {
             let age = age.map(Duration::from_secs);
-            let retention = RetentionLimits {
+            let retention = RetentionCap {
                 age,
-                ..RetentionLimits::default()
+                ..RetentionCap::default()
             };
-            assert_eq!(retention.tick_interval(), interval, "{age:?}");
+            assert_eq!(age_tick_interval(retention), interval, "{age:?}");
         }
     }
 }

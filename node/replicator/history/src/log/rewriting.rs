@@ -101,6 +101,20 @@ impl ReplicatorLog {
         self.continue_rewrite(effects);
     }
 
+    /// Ends a rewrite that waits for space, which dropping chunks will make. Its pass repeats it later.
+    pub(super) fn give_up_stalled_rewrite(&mut self) {
+        let is_stalled = self.rewrite.as_ref().is_some_and(|rewrite| {
+            let waits_for_manifest = matches!(rewrite.step, ChunkRewriteStep::ToStore(_))
+                && rewrite.space == ChunkRewriteSpace::Free
+                && self.chunks.manifest.lacks_space();
+            rewrite.is_waiting_for_space() || waits_for_manifest
+        });
+        if is_stalled {
+            self.interrupt_erasure();
+            self.rewrite = None;
+        }
+    }
+
     pub(super) fn continue_rewrite(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         let Some(rewrite) = &mut self.rewrite else { return };
         rewrite.step = match rewrite.step.clone() {

@@ -10,7 +10,7 @@
 use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{LogOperation, RetainedHistory};
+use raftlog_replicate_log::{ChunkRange, LogOperation, RetainedHistory, RetentionCap};
 use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 
 use super::ReplicatorLog;
@@ -46,17 +46,52 @@ pub(super) enum ChunkSealingState {
     Storing(UnwrittenChunk),
     /// The disk had no space for it.
     LacksSpace(UnwrittenChunk),
+    /// Its operations were dropped during a read, a compression, or the write of this file. The next chunk waits for that result.
+    Abandoned(Option<ChunkRange>),
 }
 
 impl ChunkSealingState {
     fn read_back(&mut self, operations: Vec<LogOperation>) {
-        let Self::Reading(builder) = std::mem::take(self) else {
-            unreachable!("sealing waits for its read");
+        self.continue_with(|waiting| {
+            let Self::Reading(builder) = waiting else {
+                unreachable!("sealing waits for its read");
+            };
+            assert!(
+                !operations.is_empty(),
+                "a chunk is abandoned before its operations are dropped"
+            );
+            Self::ToCompress(ChunkCompressionJob(ChunkCompressionJobKind::Add(
+                builder, operations,
+            )))
+        });
+    }
+
+    /// Gives the chunk up, because the base has passed its beginning.
+    pub(super) fn abandon(&mut self) {
+        *self = match std::mem::take(self) {
+            Self::Reading(_) | Self::Compressing => Self::Abandoned(None),
+            Self::Storing(chunk) => Self::Abandoned(Some(chunk.stored().range)),
+            Self::Abandoned(file) => Self::Abandoned(file),
+            Self::NotBegun | Self::Open(_) | Self::ToCompress(_) | Self::ToStore(_) | Self::LacksSpace(_) => {
+                Self::NotBegun
+            }
         };
-        assert!(!operations.is_empty(), "unsealed operations are never dropped");
-        *self = Self::ToCompress(ChunkCompressionJob(ChunkCompressionJobKind::Add(
-            builder, operations,
-        )));
+    }
+
+    /// Takes the state that a read or a compression leads to.
+    fn continue_with(&mut self, next: impl FnOnce(Self) -> Self) {
+        *self = match std::mem::take(self) {
+            Self::Abandoned(_) => Self::NotBegun,
+            waiting => next(waiting),
+        };
+    }
+
+    /// The last operation of a chunk that the disk had no space for.
+    pub(super) fn end_of_chunk_without_space(&self) -> Option<OperationIndex> {
+        match self {
+            Self::LacksSpace(chunk) => Some(chunk.last.index),
+            _ => None,
+        }
     }
 
     pub(super) fn retry(&mut self) {
@@ -67,18 +102,16 @@ impl ChunkSealingState {
 }
 
 impl ReplicatorLog {
-    /// The cluster has the feature level for chunks. The promise to keep all operations begins if both processes have `retain_all`, and
-    /// ends if neither has.
+    /// The cluster has the feature level for chunks. The log promises to keep its history unless it has a cap, which an explicit
+    /// `--retain-all` of the node overrules.
     pub fn permit_sealing(&mut self, node_retains_all: bool, effects: &mut dyn ReplicatorLogEffectSink) {
-        if self.config.retain_all && self.sealed.is_none() {
-            self.sealed = Some(SealedHistoryState::through(self.base));
+        if self.sealed.is_none() {
             self.wal.use_short_segments(self.compaction.volume_bytes);
         }
-        let Some(sealed) = &mut self.sealed else { return };
-        if self.config.retain_all == node_retains_all {
-            sealed.is_promised = node_retains_all;
-        } else if sealed.is_promised && node_retains_all {
-            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::PromiseHolds {
+        let sealed = self.sealed.get_or_insert(SealedHistoryState::through(self.base));
+        sealed.is_promised = self.config.cap.is_none() || node_retains_all;
+        if self.config.cap.is_some() && node_retains_all {
+            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::CapOverruled {
                 node: self.config.node,
             }));
         }
@@ -89,10 +122,15 @@ impl ReplicatorLog {
         self.sealed.is_some_and(|sealed| sealed.is_promised)
     }
 
-    /// Whether no operation is dropped, because of the settings or the promise.
-    pub fn retains_all(&self) -> bool {
-        plant!(PromiseForgotten, return self.config.retain_all);
-        self.config.retain_all || self.has_promised()
+    /// The cap, unless the promise overrules it.
+    pub(super) fn effective_cap(&self) -> Option<RetentionCap> {
+        plant!(PromiseForgotten, return self.config.cap);
+        self.config.cap.filter(|_| !self.has_promised())
+    }
+
+    /// Whether no operation is dropped, because there is no cap, or because of the promise.
+    pub fn keeps_history(&self) -> bool {
+        self.effective_cap().is_none()
     }
 
     /// The report for the node, once the promise is on disk.
@@ -124,14 +162,16 @@ impl ReplicatorLog {
 
     /// Continues erasures, expiry and the next chunk as far as possible.
     pub fn seal_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
-        let Some(sealed) = self.sealed.filter(|_| self.config.retain_all) else {
+        let Some(sealed) = self.sealed else {
             return;
         };
+        self.drop_for_stalled_base(effects);
         self.erase_when_due(effects);
         self.expire_when_due(effects);
         if self.erasures.is_replacing() {
             return;
         }
+        self.report_held_schedule(effects);
         let is_recorded = self
             .writing
             .durable()
@@ -150,7 +190,7 @@ impl ReplicatorLog {
                 effects.push(ReplicatorLogEffect::Compress(compression));
                 ChunkSealingState::Compressing
             }
-            ChunkSealingState::ToStore(chunk) if is_recorded => {
+            ChunkSealingState::ToStore(chunk) if is_recorded && !self.has_dropped_chunks() => {
                 effects.push(ReplicatorLogEffect::Disk(STORE_CHUNK, chunk.store()));
                 ChunkSealingState::Storing(chunk)
             }
@@ -162,15 +202,32 @@ impl ReplicatorLog {
         }
     }
 
+    /// The setting of the pending schedule at which sealing stops, because the cap could drop its chunk.
+    pub fn held_schedule(&self) -> Option<OperationIndex> {
+        plant!(CapTakesSchedule, return None);
+        self.schedules.first_after(self.sealed_through())
+    }
+
+    fn report_held_schedule(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
+        if let Some(setting) = self.held_schedule().filter(|_| !self.has_reported_schedule) {
+            self.has_reported_schedule = true;
+            let node = self.config.node;
+            effects.push(ReplicatorLogEffect::Notice(LogStorageNotice::ScheduleHeld {
+                node,
+                setting,
+            }));
+        }
+    }
+
     fn continue_chunk(&mut self, mut builder: Box<ChunkBuilder>) {
         let first = builder.last().index + 1;
         // An erasure stays in the segments, where a restart finds it, until its pass has replaced the chunks that it concerns.
         let barrier = self.erasures.barrier();
         plant!(ErasureSealedEarly, let barrier = None);
-        let last = self
-            .writing
-            .durable_commit()
-            .min(barrier.map_or(OperationIndex::MAX, |erasure| erasure - 1));
+        let barriers = barrier.into_iter().chain(self.held_schedule());
+        let last = barriers.fold(self.writing.durable_commit(), |last, barrier| {
+            last.min(barrier - 1)
+        });
         if self.is_complete(&builder) {
             builder.carry_cutoffs(self.expiry.progress.cutoffs());
             self.sealing = ChunkSealingState::ToCompress(ChunkCompressionJob(
@@ -228,10 +285,7 @@ impl ReplicatorLog {
     fn is_sealing(&self) -> bool {
         // Expiry frees only chunks. Without a debt, a backlog would fill their space with segments, and leave none for sealing these.
         let expects_space = !self.expiry.progress.cutoffs().is_empty();
-        self.sealed.is_some()
-            && self.config.retain_all
-            && !self.erasures.is_replacing()
-            && (expects_space || !self.is_disk_full())
+        self.sealed.is_some() && !self.erasures.is_replacing() && (expects_space || !self.is_disk_full())
     }
 
     fn is_complete(&self, builder: &ChunkBuilder) -> bool {
@@ -258,8 +312,12 @@ impl ReplicatorLog {
         ChunkCompressionResult(result): ChunkCompressionResult,
     ) -> Result<(), ChunkCorruption> {
         match result? {
-            ChunkCompressionOutput::Open(builder) => self.sealing = ChunkSealingState::Open(builder),
-            ChunkCompressionOutput::Complete(chunk) => self.sealing = ChunkSealingState::ToStore(chunk),
+            ChunkCompressionOutput::Open(builder) => {
+                self.sealing.continue_with(|_| ChunkSealingState::Open(builder));
+            }
+            ChunkCompressionOutput::Complete(chunk) => {
+                self.sealing.continue_with(|_| ChunkSealingState::ToStore(chunk));
+            }
             ChunkCompressionOutput::Rewritten(result) => self.rewritten(result),
             ChunkCompressionOutput::Inspected(chunk, result) => self.inspected(chunk, result),
         }
@@ -268,8 +326,13 @@ impl ReplicatorLog {
 
     /// Takes the result of [`STORE_CHUNK`]. An error is fatal.
     pub(super) fn chunk_stored(&mut self, result: Result<DiskOpOutcome, DiskError>) -> Result<(), DiskError> {
-        let ChunkSealingState::Storing(chunk) = std::mem::take(&mut self.sealing) else {
-            unreachable!("sealing waits for its write");
+        let chunk = match std::mem::take(&mut self.sealing) {
+            ChunkSealingState::Storing(chunk) => chunk,
+            ChunkSealingState::Abandoned(file) => {
+                self.chunks.remove_files(file.filter(|_| result.is_ok()));
+                return Ok(());
+            }
+            _ => unreachable!("sealing waits for its write"),
         };
         plant!(SealedBeforeStored, let result = Ok(DiskOpOutcome::Done));
         self.lacks_space_for_chunk = result.is_err();

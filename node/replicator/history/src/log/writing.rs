@@ -225,8 +225,7 @@ impl WalWriteState {
         self.track_write(ticket, last, Some(state));
     }
 
-    /// Records where attributes begin, before any operation has them. So no crash loses that index, and a binary that does not support
-    /// them reports the version of the state instead of a corrupt log.
+    /// Records where attributes begin, before any operation has them. So no crash loses that index.
     fn write_attributes_from(&mut self, wal: &mut Wal<OperationRecord>, attributes_from: OperationIndex) {
         let state = ReplicatorDurableState {
             attributes_from,

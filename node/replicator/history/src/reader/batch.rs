@@ -1,11 +1,14 @@
 //! Operations as clients get them: encoded as the field `operations` of a `WatchResponse` or `ReadResponse`.
 //!
-//! They are encoded once. Each cursor selects those that it wants, without a copy.
+//! They are encoded once. Each cursor selects those that it wants, without a copy. The resume token is the last field of an operation, so
+//! that each watch can add its filter to it.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use prometheus_client::metrics::counter::Counter;
+use prost::Message as _;
+use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, string};
 use raftlog_application::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::EncodedLogTailBatch;
@@ -14,8 +17,8 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
-use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource};
-use crate::subjects::SubjectFilter;
+use super::token::{LogHashVisibility, ParsedResumeToken, ResumeTokenSource, TOKEN_BYTES};
+use crate::subjects::{SubjectFilter, SubjectFilterFingerprint};
 
 /// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
@@ -30,6 +33,10 @@ const SHRINK_PARTS: usize = 8;
 const FULL_ENOUGH_DIVISOR: usize = 2;
 /// The number of the field `operations`, in both responses.
 pub(super) const OPERATIONS_FIELD: u32 = 1;
+/// The number of the field `resume_token` of an operation.
+const TOKEN_FIELD: u32 = 11;
+/// The key and the length of an operation take at most this many bytes.
+const HEAD_BYTES_MAX: usize = 11;
 
 /// The optional fields that are encoded with each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +91,7 @@ pub(super) struct ReadBatchBuilder {
 #[derive(Debug)]
 pub struct ReadBatch {
     encoded: Arc<EncodedOperations>,
+    /// The selected [`EncodedOperations::entries`].
     ranges: Vec<Range<usize>>,
     /// Identifies the batch, so that it can be read again.
     pub span: ReadBatchIndexRange,
@@ -102,6 +110,8 @@ pub struct ReadBatchIndexRange {
     /// Some of the operations are holes.
     pub has_holes: bool,
     pub(super) encoding: ReadBatchEncodingOptions,
+    /// The filter that the resume tokens name.
+    pub(super) token_filter: Option<SubjectFilterFingerprint>,
 }
 
 impl EncodedLogTailBatch for EncodedOperations {
@@ -185,12 +195,17 @@ impl ReadCursorSink for ReadBatchBuilder {
         let ReadBatchEncodingOptions { tokens, hashes } = encoded.encoding;
         let mut logged = to_logged_operation(operation);
         hashes.apply(&mut logged);
-        if let Some(cluster) = tokens {
-            logged.resume_token = ParsedResumeToken::after(encoded.last, cluster, hashes).to_string();
-        }
+        let token = tokens.map(|cluster| ParsedResumeToken::after(encoded.last, cluster, hashes).to_string());
+        let token_bytes = token
+            .as_ref()
+            .map_or(0, |it| string::encoded_len(TOKEN_FIELD, it));
         let start = encoded.bytes.len();
         let subject_start = encoded.subjects.len();
-        prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut encoded.bytes);
+        encode_head((logged.encoded_len() + token_bytes) as u64, &mut encoded.bytes);
+        logged.encode_raw(&mut encoded.bytes);
+        if let Some(token) = &token {
+            string::encode(TOKEN_FIELD, token, &mut encoded.bytes);
+        }
         encoded.subjects.extend_from_slice(logged.subject.as_bytes());
         encoded.entries.push(EncodedOperationOffsets {
             index: encoded.last.index,
@@ -209,32 +224,35 @@ impl ReadBatch {
         from: OperationIndex,
         filter: Option<&SubjectFilter>,
     ) -> Option<Self> {
-        let is_match = |entry: &&EncodedOperationOffsets| {
+        let is_match = |(_, entry): &(usize, &EncodedOperationOffsets)| {
             entry.index >= from
                 && filter.is_none_or(|it| it.matches(&encoded.subjects[entry.subject.clone()]))
         };
-        let mut matches = encoded.entries.iter().filter(is_match).peekable();
-        let first = matches.peek()?.index;
+        let mut matches = encoded.entries.iter().enumerate().filter(is_match).peekable();
+        let first = matches.peek()?.1.index;
         let mut ranges = Vec::<Range<usize>>::new();
         let mut last = first;
         let mut tombstones = 0;
         let mut has_holes = false;
-        for entry in matches {
+        let mut bytes = 0;
+        for (at, entry) in matches {
             last = entry.index;
+            bytes += entry.bytes.len();
             tombstones += usize::from(entry.is_erased);
             has_holes |= entry.is_hole;
             match ranges.last_mut() {
-                Some(range) if range.end == entry.bytes.start => range.end = entry.bytes.end,
-                _ => ranges.push(entry.bytes.clone()),
+                Some(range) if range.end == at => range.end += 1,
+                _ => ranges.push(at..at + 1),
             }
         }
         let span = ReadBatchIndexRange {
             first,
             last,
-            bytes: ranges.iter().map(Range::len).sum(),
+            bytes,
             tombstones,
             has_holes,
             encoding: encoded.encoding,
+            token_filter: None,
         };
         Some(Self {
             encoded,
@@ -243,15 +261,57 @@ impl ReadBatch {
         })
     }
 
-    /// The encoded operations.
-    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
-        self.ranges.iter().map(|range| &self.encoded.bytes[range.clone()])
+    /// Lets the resume tokens of the operations name this filter.
+    #[must_use]
+    pub fn with_token_filter(mut self, filter: Option<SubjectFilterFingerprint>) -> Self {
+        self.span.token_filter = filter.filter(|_| self.span.encoding.tokens.is_some());
+        let mut bytes = 0;
+        self.for_each_slice(|slice| bytes += slice.len());
+        self.span.bytes = bytes;
+        self
+    }
+
+    /// Passes on the encoded operations, in pieces.
+    pub fn for_each_slice(&self, mut take: impl FnMut(&[u8])) {
+        let EncodedOperations { bytes, entries, .. } = &*self.encoded;
+        for range in &self.ranges {
+            match &self.span.token_filter {
+                None => take(&bytes[entries[range.start].bytes.start..entries[range.end - 1].bytes.end]),
+                Some(filter) => {
+                    for entry in &entries[range.clone()] {
+                        extend_token(&bytes[entry.bytes.clone()], filter.as_bytes(), &mut take);
+                    }
+                }
+            }
+        }
     }
 
     /// Returns when this has to be dropped: `kept_until` has passed, and a cursor waits for its part of the budget.
     pub async fn eviction_requested(&self, kept_until: Instant) {
         self.encoded.share.evicted(kept_until).await;
     }
+}
+
+/// Writes what precedes an operation of this length.
+fn encode_head(length: u64, into: &mut impl bytes::BufMut) {
+    encode_key(OPERATIONS_FIELD, WireType::LengthDelimited, into);
+    encode_varint(length, into);
+}
+
+/// Passes on an encoded operation, with `suffix` at the end of its token. That changes the lengths of both, of which the token's is one byte.
+fn extend_token(operation: &[u8], suffix: &[u8], take: &mut impl FnMut(&[u8])) {
+    let mut content = operation;
+    let [_key, length] = [(); 2].map(|()| decode_varint(&mut content).expect("the builder has encoded it"));
+    let mut head = [0; HEAD_BYTES_MAX];
+    let mut unused = &mut head[..];
+    encode_head(length + suffix.len() as u64, &mut unused);
+    let head_bytes = HEAD_BYTES_MAX - unused.len();
+    let token_at = content.len() - TOKEN_BYTES;
+    take(&head[..head_bytes]);
+    take(&content[..token_at - 1]);
+    take(&[u8::try_from(TOKEN_BYTES + suffix.len()).expect("a token is short")]);
+    take(&content[token_at..]);
+    take(suffix);
 }
 
 /// An operation for clients, without a resume token.
@@ -270,6 +330,7 @@ pub fn to_logged_operation(operation: LogOperation) -> v1::LoggedOperation {
             logged.subject = attributes.envelope.subject().into();
             let headers = attributes.envelope.headers();
             logged.headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
+            logged.derived_id = attributes.envelope.derived_id().unwrap_or_default().into();
         }
         logged.time_micros = attributes.time.0;
         logged.submitter = attributes.submitter.as_str().into();

@@ -143,10 +143,7 @@ impl ReadCursor {
 
     /// The values with which a later call passes over the same expired operations.
     pub fn reported_expiry(&self) -> ReportedExpiry {
-        self.guard
-            .as_ref()
-            .map(ExpiredReadGuard::reported)
-            .unwrap_or_default()
+        self.guard.as_ref().map_or_default(ExpiredReadGuard::reported)
     }
 
     /// Whether a guarded read selects subjects of a prefix that has a cutoff.
@@ -316,6 +313,7 @@ impl ReadCursor {
             .finish()
             .and_then(|all| ReadBatch::select(all, span.first, None));
         batch
+            .map(|batch| batch.with_token_filter(span.token_filter))
             .filter(|batch| batch.span == span)
             .ok_or(LogReadError::Erased)
     }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
+use raftlog_replicate_log::expiry::slips::ProbableSlip;
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 use raftlog_time::UnixMicros;
 
+use super::schedule_removal::next_page;
 use super::{OperationReader, ReadCursorSink, ReadMemoryBudgetClass};
 use crate::committed::LogReadError;
 use crate::log::erasure::search::ErasureChunkSearch;
@@ -98,6 +100,35 @@ impl OperationReader {
             erasure.through = next.index.0.min(requested);
         }
         Ok(true)
+    }
+
+    /// The first pattern of a new erasure that matches nothing, while the prefix that it resembles has operations, or may have expired ones.
+    pub async fn unmatched_pattern(
+        self: &Arc<Self>,
+        erasure: &ErasureSelection,
+    ) -> Result<Option<ProbableSlip>, LogReadError> {
+        let through = OperationIndex(erasure.through);
+        for pattern in erasure.patterns() {
+            if !self.keeps_match(&pattern.given, through).await?
+                && (self.may_select_expired(&pattern.meant).await?
+                    || self.keeps_match(&pattern.meant, through).await?)
+            {
+                return Ok(Some(pattern.slip));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn keeps_match(
+        self: &Arc<Self>,
+        selection: &ErasureSelection,
+        through: OperationIndex,
+    ) -> Result<bool, LogReadError> {
+        let filter = SubjectFilter::of_erasure_with_schedules(selection);
+        let mut cursor = self
+            .read(self.first_with_subject(), filter)
+            .until(through, Some(1));
+        Ok(!next_page(&mut cursor).await?.is_empty())
     }
 
     async fn may_select_expired(&self, erasure: &ErasureSelection) -> Result<bool, LogReadError> {

@@ -140,9 +140,7 @@ impl OperationReader {
             last = Some(subject);
         }
         let rest = v1::ListSubjectsResponse {
-            next: end
-                .map(|end| String::from_utf8_lossy(end).into())
-                .unwrap_or_default(),
+            next: end.map_or_default(|end| String::from_utf8_lossy(end).into()),
             searched_through: to.0,
             ..Default::default()
         };

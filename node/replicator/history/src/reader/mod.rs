@@ -15,6 +15,7 @@
 //!
 //! Nothing here returns an expired operation. A cursor passes over them, unless it is given an [`ExpiredReadGuard`].
 
+mod aged;
 mod batch;
 mod cache;
 mod count;
@@ -22,6 +23,7 @@ mod cursor;
 mod erasure;
 mod expiry;
 mod expiry_guard;
+mod late_firings;
 mod list;
 mod list_schedules;
 mod load;

@@ -8,7 +8,6 @@ use raftlog_proto::ERASURE_ENTRIES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
-use raftlog_replicate_log::history_requests::{LateFiringsRequest, LateFiringsResponse};
 use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleSetting, owning_subject};
 
 use super::batch::BATCH_BYTES;
@@ -17,7 +16,7 @@ use crate::committed::LogReadError;
 use crate::subjects::{SubjectFilter, SubjectLookupError};
 
 /// A request about an erasure reads about this many pages at most, so that it ends in time.
-const PAGES_MAX: usize = 100;
+pub(super) const PAGES_MAX: usize = 100;
 
 /// The next operations of a cursor. An erasure has room for an index of each.
 #[derive(Default)]
@@ -42,7 +41,7 @@ impl ReadCursorSink for ScheduleOperationPage {
 }
 
 /// Returns no operations only at the end of the cursor.
-async fn next_page(cursor: &mut ReadCursor) -> Result<Vec<LogOperation>, LogReadError> {
+pub(super) async fn next_page(cursor: &mut ReadCursor) -> Result<Vec<LogOperation>, LogReadError> {
     let mut page = ScheduleOperationPage::default();
     while page.operations.is_empty() && !cursor.is_done() {
         cursor.collect(&mut page).await?;
@@ -118,11 +117,7 @@ impl OperationReader {
         for _ in 0..PAGES_MAX {
             for operation in next_page(&mut cursor).await? {
                 let is_covered = operation.is_erased && erasure.before.is_some();
-                let time = operation
-                    .attributes
-                    .as_ref()
-                    .map(|it| it.time)
-                    .unwrap_or_default();
+                let time = operation.attributes.as_ref().map_or_default(|it| it.time);
                 if !is_covered
                     && mask.selects_operation(operation.index, operation.subject(), time, &operation.data)
                 {
@@ -134,54 +129,6 @@ impl OperationReader {
             }
         }
         Ok(Some(cursor.next()))
-    }
-
-    /// Serves a request about this committed erasure.
-    pub async fn late_firings(
-        self: &Arc<Self>,
-        erasure: &ErasureSelection,
-        request: LateFiringsRequest,
-    ) -> Result<LateFiringsResponse, LogReadError> {
-        let mut response = LateFiringsResponse {
-            fired: Vec::new(),
-            through: request.erasure,
-        };
-        let mut prefixes: Vec<_> = erasure.schedule_prefixes().collect();
-        for &index in erasure.indexes.range(..=erasure.through) {
-            let operation = self.look_up_held(OperationIndex(index)).await?;
-            let subject = operation.map(|it| it.subject().to_owned());
-            prefixes.extend(subject.filter(|it| it.starts_with(SCHEDULE_PREFIX)));
-        }
-        let Some(mut cursor) = self.read_prefixes(&prefixes, request.from..=request.erasure) else {
-            return Ok(response);
-        };
-        for _ in 0..PAGES_MAX {
-            for marker in next_page(&mut cursor).await? {
-                let Some(setting) = erasure.setting_fired_late(&marker) else {
-                    continue;
-                };
-                if erasure.before.is_some() {
-                    // An expired setting has no due time any more. It counts as spared, but says nothing about later settings.
-                    let Some(setting) = self.look_up_held(setting).await? else {
-                        continue;
-                    };
-                    // Schedules fire in the order of their keys, so all later settings are spared too.
-                    if !setting.is_erased {
-                        return Ok(response);
-                    }
-                }
-                if response.fired.len() == ERASURE_ENTRIES_MAX {
-                    response.through = marker.index - 1;
-                    return Ok(response);
-                }
-                response.fired.push(marker.index.0 + 1);
-            }
-            if cursor.is_done() {
-                return Ok(response);
-            }
-        }
-        response.through = cursor.next() - 1;
-        Ok(response)
     }
 
     /// The first operation in a committed range that the cutoff for the schedules of a prefix must not pass: a pending setting, or an operation
@@ -197,7 +144,7 @@ impl OperationReader {
         };
         while !cursor.is_done() {
             let page = next_page(&mut cursor).await?;
-            let pending = self.first_pending_in(&page, to).await?;
+            let pending = self.pending_in(&page, to).await?.first().copied();
             let foreign = page
                 .iter()
                 .find(|it| !owning_subject(it.subject()).starts_with(prefix));
@@ -208,11 +155,33 @@ impl OperationReader {
         Ok(None)
     }
 
-    async fn first_pending_in(
+    /// The first operation of the schedules of a prefix in a committed range that is no pending setting. A long search returns the
+    /// operation that it has reached.
+    pub async fn first_finished_schedule(
+        self: &Arc<Self>,
+        prefix: &str,
+        range: RangeInclusive<OperationIndex>,
+    ) -> Result<Option<LogOperation>, LogReadError> {
+        let to = *range.end();
+        let Some(mut cursor) = self.read_prefixes(&[format!("{SCHEDULE_PREFIX}{prefix}")], range) else {
+            return Ok(None);
+        };
+        for _ in 0..PAGES_MAX {
+            let page = next_page(&mut cursor).await?;
+            let pending = self.pending_in(&page, to).await?;
+            let finished = page.into_iter().find(|it| !pending.contains(&it.index));
+            if finished.is_some() || cursor.is_done() {
+                return Ok(finished);
+            }
+        }
+        Ok(next_page(&mut cursor).await?.pop())
+    }
+
+    pub(super) async fn pending_in(
         &self,
         page: &[LogOperation],
         to: OperationIndex,
-    ) -> Result<Option<OperationIndex>, LogReadError> {
+    ) -> Result<BTreeSet<OperationIndex>, LogReadError> {
         let settings: Vec<_> = page
             .iter()
             .filter(|it| ScheduleSetting::of(it).is_some())
@@ -228,17 +197,21 @@ impl OperationReader {
                     LogReadError::Busy("the index of subjects is busy: try again later".into())
                 }
             })?;
-        let mut pairs = settings.iter().zip(found.last_indexes);
-        Ok(pairs.find_map(|((_, index), later)| later.is_none().then_some(*index)))
+        let pairs = settings.iter().zip(found.last_indexes);
+        let pending = pairs.filter_map(|((_, index), later)| later.is_none().then_some(*index));
+        Ok(pending.collect())
     }
 
-    fn first_with_subject(&self) -> OperationIndex {
+    pub(super) fn first_with_subject(&self) -> OperationIndex {
         let held = self.log.dropped().borrow().index + 1;
         held.max(self.log.first_with_attributes())
     }
 
     /// A committed operation, unless it has expired, was dropped, or is too old to have a subject.
-    async fn look_up_held(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError> {
+    pub(super) async fn look_up_held(
+        &self,
+        index: OperationIndex,
+    ) -> Result<Option<LogOperation>, LogReadError> {
         if index < self.first_with_subject() {
             return Ok(None);
         }
@@ -246,7 +219,7 @@ impl OperationReader {
     }
 
     /// A cursor for the part of a range that this replicator has; `None` if nothing can match.
-    fn read_prefixes(
+    pub(super) fn read_prefixes(
         self: &Arc<Self>,
         prefixes: &[String],
         range: RangeInclusive<OperationIndex>,

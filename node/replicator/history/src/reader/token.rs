@@ -1,9 +1,11 @@
 //! Resume tokens. A token identifies an operation that a watch returned or passed, so that any replicator of the
-//! cluster can continue after it, or detect that it cannot. Applications treat tokens as opaque. The SDKs and the HTTP API
-//! know this format, because earlier versions send a token only for each message.
+//! cluster can continue after it, or detect that it cannot. Applications treat tokens as opaque. The HTTP API
+//! knows this format, because it also gives a token to the operations of a read.
 //!
 //! A running hash would let a reader of some subjects test guesses about the others. So the tokens of such a reader have a time instead. An
 //! erasure keeps the times, so the cluster that it makes rejects all such tokens of its parent.
+//!
+//! The token of a watch with a filter ends with a [`SubjectFilterFingerprint`]. One without it continues with any filter.
 
 use std::fmt;
 
@@ -16,6 +18,7 @@ use raftlog_time::UnixMicros;
 
 use crate::committed::LogReadError;
 use crate::committed::{CommittedLog, LogClusterLineage};
+use crate::subjects::{SubjectFilter, SubjectFilterFingerprint};
 
 /// Begins a token with a running hash.
 const WITH_HASH: &str = "1.";
@@ -27,6 +30,8 @@ const UNKNOWN_TIME: UnixMicros = UnixMicros(0);
 const NUMBERS: usize = 3;
 /// The hex digits of each of these numbers.
 const DIGITS: usize = 16;
+/// The length of a token without a filter.
+pub(super) const TOKEN_BYTES: usize = WITH_HASH.len() + NUMBERS * DIGITS;
 
 /// A parsed token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +41,8 @@ pub struct ParsedResumeToken {
     /// At least 1.
     pub index: OperationIndex,
     proof: ResumeTokenFingerprint,
+    /// The filter with which the log was read, if the token names one.
+    pub filter: Option<SubjectFilterFingerprint>,
 }
 
 /// The value that tells the operation of a token from another operation at the same index.
@@ -91,16 +98,23 @@ impl fmt::Display for ParsedResumeToken {
             ResumeTokenFingerprint::RunningHash(hash) => (WITH_HASH, hash),
             ResumeTokenFingerprint::Time(time) => (WITH_TIME, time.0),
         };
-        let mut text = [0; WITH_HASH.len() + NUMBERS * DIGITS];
+        let mut text = [0; TOKEN_BYTES];
         let (version, digits) = text.split_at_mut(WITH_HASH.len());
         version.copy_from_slice(beginning.as_bytes());
         let numbers = [self.cluster.get(), self.index.0, proof].map(u64::to_be_bytes);
-        for (pair, byte) in digits.chunks_exact_mut(2).zip(numbers.as_flattened()) {
+        for (pair, byte) in digits
+            .as_chunks_mut::<2>()
+            .0
+            .iter_mut()
+            .zip(numbers.as_flattened())
+        {
             pair.copy_from_slice(
                 &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
             );
         }
-        f.write_str(str::from_utf8(&text).expect("the text is ASCII"))
+        let filter = self.filter.iter().map(SubjectFilterFingerprint::as_bytes);
+        let mut parts = std::iter::once(&text[..]).chain(filter);
+        parts.try_for_each(|part| f.write_str(str::from_utf8(part).expect("the text is ASCII")))
     }
 }
 
@@ -114,6 +128,7 @@ impl ParsedResumeToken {
                 LogHashVisibility::Shown => ResumeTokenFingerprint::RunningHash(last.running_hash),
                 LogHashVisibility::Hidden => ResumeTokenFingerprint::Time(last.time),
             },
+            filter: None,
         }
     }
 
@@ -132,9 +147,10 @@ impl ParsedResumeToken {
     }
 
     fn parsed(text: &str) -> Option<Self> {
-        let (version, numbers) = text.split_at_checked(WITH_HASH.len())?;
+        let (position, filter) = text.split_at_checked(TOKEN_BYTES)?;
+        let (version, numbers) = position.split_at_checked(WITH_HASH.len())?;
         let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if numbers.len() != NUMBERS * DIGITS || !numbers.bytes().all(is_digit) {
+        if !numbers.bytes().all(is_digit) {
             return None;
         }
         let number = |at: usize| {
@@ -149,7 +165,21 @@ impl ParsedResumeToken {
                 WITH_TIME => ResumeTokenFingerprint::Time(UnixMicros(number(2)?)),
                 _ => return None,
             },
+            filter: match filter {
+                "" => None,
+                text => Some(SubjectFilterFingerprint::parse(text)?),
+            },
         })
+    }
+
+    /// Checks that a watch with this filter has had all its matches up to the token.
+    pub fn check_filter(&self, filter: Option<&SubjectFilter>) -> Result<(), LogReadError> {
+        let is_covered = |earlier: SubjectFilterFingerprint| filter.is_some_and(|it| earlier.covers(it));
+        if self.filter.is_none_or(is_covered) {
+            Ok(())
+        } else {
+            Err(LogReadError::WiderFilter(self.next()))
+        }
     }
 
     /// The token that continues with `next`, if the operation before it is committed here, and not inside a hole.
@@ -280,6 +310,7 @@ mod tests {
             cluster: ClusterId::new(0xc1).unwrap(),
             index: OperationIndex(7),
             proof: ResumeTokenFingerprint::RunningHash(0x00ab_cdef),
+            filter: None,
         }
     }
 
@@ -299,6 +330,9 @@ mod tests {
         others.extend([
             long,
             format!("{TEXT}0"),
+            format!("{TEXT}70000000000000"),
+            format!("{TEXT}1000000000000~"),
+            format!("{TEXT}100000000000000"),
             format!(" {TEXT}"),
             format!("{TEXT}\n"),
             TEXT.replacen("1.", "3.", 1),

@@ -56,22 +56,28 @@ impl IndexByteSource for File {
 
 /// The paths of all complete files. Removes the others.
 pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = list_all(directory)?;
+    for path in paths.extract_if(.., |path| is_incomplete(path)) {
+        remove(&path);
+    }
+    Ok(paths)
+}
+
+/// The paths of all files, complete or not.
+pub(super) fn list_all(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) && entry.file_type()?.is_file() {
-            match entry.path() {
-                path if path
-                    .extension()
-                    .is_some_and(|extension| extension == INCOMPLETE_EXTENSION) =>
-                {
-                    remove(&path);
-                }
-                path => paths.push(path),
-            }
+            paths.push(entry.path());
         }
     }
     Ok(paths)
+}
+
+pub(super) fn is_incomplete(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|extension| extension == INCOMPLETE_EXTENSION)
 }
 
 /// If this fails, the next start finds the file, and tries again.

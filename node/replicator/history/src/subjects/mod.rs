@@ -18,11 +18,13 @@ mod due;
 mod expiry;
 pub(crate) mod files;
 mod filter;
+mod fingerprint;
 mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod list;
 mod maintenance;
+mod offline;
 mod page;
 mod parts;
 mod range;
@@ -59,6 +61,8 @@ use subscriptions::SubjectSubscriptions;
 
 pub use due::DueScheduleKeyPage;
 pub use filter::{InvalidSubjectFilter, SubjectFilter};
+pub use fingerprint::SubjectFilterFingerprint;
+pub use offline::oldest_pending_schedule;
 pub(crate) use page::{LatestSubjectOperation, SubjectListPage};
 pub(crate) use range::{IndexSearchResult, LogSearchDirection, LogSearchRange};
 pub(crate) use search_many::SubjectSearch;
@@ -200,6 +204,11 @@ impl SubjectIndex {
         self.0.metrics.register(registry);
     }
 
+    /// The size of the index's files.
+    pub fn disk_bytes(&self) -> u64 {
+        u64::try_from(self.0.metrics.bytes.get()).unwrap_or_default()
+    }
+
     /// Finds up to `count` matches at the start of a range of committed operations. It may include dropped operations.
     pub(crate) async fn search(
         &self,
@@ -266,6 +275,11 @@ impl SubjectIndex {
             .await
             .map_err(|_| SubjectLookupError::TimedOut)?;
         response.map_err(|IndexShutdownError| SubjectLookupError::Stopping)
+    }
+
+    /// The last operation that subscriptions have been notified of.
+    pub fn indexed(&self) -> watch::Receiver<OperationIndex> {
+        self.0.indexed.subscribe()
     }
 
     /// Subscribes to the matches among the operations that are indexed from now on.

@@ -7,7 +7,9 @@ use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_history::ReplicatorLog;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{ExecutorSnapshotDescriptor, LogOperation, ReplicatorStartAction};
+use raftlog_replicate_log::{
+    ExecutorSnapshotDescriptor, LogOperation, OperationPosition, ReplicatorStartAction,
+};
 
 use super::incoming::{IncomingSnapshot, check_position};
 use crate::core::config::ReplicatorCoreConfig;
@@ -30,8 +32,8 @@ pub(super) enum NodeStreamStartOutcome {
     AgreedThrough(OperationIndex),
     /// A snapshot follows. It replaces the log, or only the state of an executor that needs one.
     Snapshot(IncomingSnapshot),
-    /// The empty log is to begin later. Operations follow once that is on disk.
-    LaterBeginning,
+    /// The log is to begin after this position, without the operations that it has. Operations follow once that is on disk.
+    LaterBeginning(OperationPosition),
 }
 
 /// Checks the node's start message, and truncates the log if the node requires that.
@@ -53,11 +55,11 @@ pub(super) fn reconcile(
         // to the commit index.
         ReplicatorStartAction::WaitUntil(_) => Ok(NodeStreamStartOutcome::AgreedThrough(commit)),
         ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
-            if log.retains_all() && position.index > commit && commit > log.base().index =>
+            if log.keeps_history() && position.index > commit && commit > log.base().index =>
         {
             Err(FeedRejection::Protocol(anyhow!(
-                "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
-                 (--retain-all): if you can lose its history, which may be the only copy, replace this member, or start the replicator \
+                "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps, \
+                 because it has no cap: if you can lose its history, which may be the only copy, replace this member, or start the replicator \
                  with an empty data directory, and keep the old one",
                 position.index
             )))
@@ -69,10 +71,8 @@ pub(super) fn reconcile(
                 .map(NodeStreamStartOutcome::Snapshot)
                 .map_err(FeedRejection::Protocol)
         }
-        ReplicatorStartAction::BeginAfter(position)
-            if position.index > commit && commit == log.base().index =>
-        {
-            Ok(NodeStreamStartOutcome::LaterBeginning)
+        ReplicatorStartAction::BeginAfter(position) if position.index > commit => {
+            Ok(NodeStreamStartOutcome::LaterBeginning(position))
         }
         ReplicatorStartAction::BeginAfter(position) => Err(FeedRejection::Protocol(anyhow!(
             "it begins the history after index {}, but this replicator has committed {commit}",

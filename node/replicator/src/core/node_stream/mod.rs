@@ -3,14 +3,16 @@
 pub(super) mod admission;
 pub(super) mod deferred;
 pub(super) mod feed;
-mod incoming;
+pub(super) mod incoming;
 
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
 use raftlog_history::ReplicatorLog;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
+use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
     LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
     ReplicatorStartAction, ReplicatorStreamId,
@@ -31,6 +33,10 @@ pub(super) struct NodeConnectionState {
     parent: Option<RecoverySourceCluster>,
     /// Why the last node was rejected; absent while a stream is open.
     rejected: Option<NodeStreamRejection>,
+    /// The last mismatch since a stream was opened. A node repeats its call every second, and the log has only the first.
+    version_mismatch: Option<VersionMismatch>,
+    /// See [`ReplicatorCore::feature_level`](super::ReplicatorCore::feature_level).
+    pub(super) feature_level: Option<FeatureLevel>,
     /// The commit index of the node when this process first met it, which makes the replicator ready. It never
     /// rises.
     ready_at: Option<OperationIndex>,
@@ -48,6 +54,8 @@ struct InboundNodeStreamState {
     agreed: Option<OperationIndex>,
     /// The snapshot that the node is sending. Only present while `agreed` is absent.
     incoming: Option<IncomingSnapshot>,
+    /// The log is to begin after this position, as soon as the executor has finished its operations.
+    later_beginning: Option<OperationPosition>,
     /// The snapshot that is being written to disk came on this stream.
     installing: bool,
     /// The ID of the node's pending request for a snapshot.
@@ -108,12 +116,26 @@ impl NodeConnectionState {
         self.stream.as_ref()?.incoming.as_ref()
     }
 
+    /// The position after which the log is to begin, until it is being written.
+    pub(super) fn later_beginning(&self) -> Option<OperationPosition> {
+        self.stream.as_ref()?.later_beginning
+    }
+
+    /// Takes the later beginning. The stream then waits for [`NodeConnectionState::installed`].
+    pub(super) fn take_later_beginning(&mut self) -> Option<OperationPosition> {
+        let stream = self.stream.as_mut()?;
+        let position = stream.later_beginning.take()?;
+        stream.installing = true;
+        Some(position)
+    }
+
     pub(super) fn has_complete_snapshot(&self) -> bool {
         self.incoming().is_some_and(IncomingSnapshot::is_complete)
     }
 
     pub(super) fn open(&mut self, id: ReplicatorStreamId, hello: &NodeHandshake) {
         self.rejected = None;
+        self.version_mismatch = None;
         self.parent = hello.parent;
         self.stream = Some(InboundNodeStreamState {
             id,
@@ -121,6 +143,7 @@ impl NodeConnectionState {
             member: hello.member_id,
             agreed: None,
             incoming: None,
+            later_beginning: None,
             installing: false,
             snapshot_request: None,
             reported: None,
@@ -146,6 +169,12 @@ impl NodeConnectionState {
         }
     }
 
+    /// Notes the call of a node with another version. Returns whether that is news.
+    pub(super) fn met_other_version(&mut self, mismatch: &VersionMismatch) -> bool {
+        self.refused(NodeStreamRejection::OtherVersion(mismatch.clone()));
+        self.version_mismatch.replace(mismatch.clone()).as_ref() != Some(mismatch)
+    }
+
     /// Takes the start message of a node whose commit index is `commit`.
     pub(super) fn start(
         &mut self,
@@ -162,10 +191,10 @@ impl NodeConnectionState {
                     stream.agreed = Some(index);
                     stream.incoming = None;
                 }
-                NodeStreamStartOutcome::LaterBeginning => {
+                NodeStreamStartOutcome::LaterBeginning(position) => {
                     stream.agreed = None;
                     stream.incoming = None;
-                    stream.installing = true;
+                    stream.later_beginning = Some(position);
                 }
                 NodeStreamStartOutcome::Snapshot(incoming) => {
                     stream.agreed = None;

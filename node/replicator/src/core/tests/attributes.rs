@@ -59,6 +59,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
         commit: position.index,
         attributes_from: OperationIndex(3),
         snapshot_follows: false,
+        new_member_after: OperationIndex(0),
     };
     let data = Bytes::copy_from_slice(&ExecutorKind::Log.header());
     for message in [start, ToReplicator::Restore { offset: 0, data }] {

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::env;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::ExecutionConfig;
-use raftlog_history::{OperationFetchError, ReplicatorLogConfig, RetentionLimits};
+use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::RetentionCap;
 use rand::{Rng as _, RngExt as _};
 
 use super::rig::{NODE, ReplicatorFixture, follows};
@@ -120,8 +122,11 @@ impl SimUpstreamNode {
                 commit: OperationIndex(self.commit),
                 attributes_from: OperationIndex(0),
                 snapshot_follows: false,
+                new_member_after: OperationIndex(0),
             },
         });
+        let message = ToReplicator::SealHistory { retain_all: false };
+        fixture.handle(ReplicatorCoreEvent::Received { stream, message });
         self.stream = Some(stream);
     }
 
@@ -201,7 +206,7 @@ impl SimUpstreamNode {
     }
 }
 
-/// A random history with crashes; every second history has an age limit. Returns whether operations were dropped, and whether snapshots
+/// A random history with crashes; the seed also decides the limits of the cap. Returns whether operations were dropped, and whether snapshots
 /// were restored and taken.
 fn run(seed: u64) -> (bool, bool, bool) {
     let config = ReplicatorCoreConfig {
@@ -210,10 +215,12 @@ fn run(seed: u64) -> (bool, bool, bool) {
             trailing_bytes: Some(0),
             unpersisted_bytes_max: 256 << 10,
             write_bytes: 16 << 10,
-            retention: RetentionLimits {
-                age: (seed.is_multiple_of(2)).then_some(Duration::from_secs(2)),
-                ..RetentionLimits::default()
-            },
+            cap: Some(RetentionCap {
+                age: seed.is_multiple_of(2).then_some(Duration::from_secs(2)),
+                operations: seed.is_multiple_of(3).then_some(20),
+                bytes: seed.is_multiple_of(5).then_some(200_000),
+            }),
+            chunk_operations: NonZeroU64::new(1 + seed % 16).unwrap(),
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)
         },
@@ -252,7 +259,8 @@ fn run(seed: u64) -> (bool, bool, bool) {
             46..47 => cluster.snapshot(&mut fixture),
             47..48 => cluster.install_peer_snapshot(&mut fixture),
             48..68 => drop(fixture.disk_step()),
-            68..88 => drop(fixture.execute_step()),
+            68..72 => drop(fixture.compression_step()),
+            72..88 => drop(fixture.execute_step()),
             88..94 => drop(fixture.wake_step()),
             // The clock may be set to any time.
             94..97 => {
@@ -293,10 +301,13 @@ fn run(seed: u64) -> (bool, bool, bool) {
     if let Some(stream) = cluster.stream.take() {
         fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
     }
+    // A real node waits for the position, which follows a snapshot that is being written.
+    fixture.settle();
     cluster.connect(&mut fixture);
     while cluster.fed < cluster.last()
         || fixture.progress.durable_executed_index < OperationIndex(cluster.last())
     {
+        assert_eq!(fixture.core.stream(), cluster.stream, "the node is not rejected");
         cluster.restore(&mut fixture);
         cluster.feed(&mut fixture);
         fixture.settle();

@@ -101,6 +101,7 @@ fn slow_executor_delays_only_execution() {
 fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     let config = ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
+            cap: Some(raftlog_replicate_log::RetentionCap::default()),
             cache_bytes: 0,
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)
@@ -113,7 +114,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     let mut fed = OperationIndex(0);
     // The executor cannot reduce uncommitted operations.
     let mut add = |fixture: &mut ReplicatorFixture, commit: u64| {
-        let operation = follows(previous, 1, vec![b'x'; 60_000]);
+        let operation = follows(previous, 1, super::snapshots::noise());
         previous = operation.position();
         fixture.feed(stream, &[operation], commit);
         while fixture.disk_step() || fixture.wake_step() {}
@@ -153,6 +154,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
             commit: fed,
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     assert!(!fixture.core.accepts_feed() && fixture.core.readiness().ready);
@@ -166,6 +168,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
             commit: fed + 1_000,
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     assert!(!fixture.core.accepts_feed() && fixture.core.readiness().ready);

@@ -6,6 +6,7 @@ use raftlog_executors::{
 };
 use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_replicate_log::RetentionCap;
 use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
@@ -19,6 +20,7 @@ fn state_machine() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             cache_bytes: 64 << 10,
+            cap: Some(RetentionCap::default()),
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)
@@ -191,6 +193,7 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
                     commit: next - 1,
                     attributes_from: OperationIndex(0),
                     snapshot_follows: false,
+                    new_member_after: OperationIndex(0),
                 },
             });
             fixture.feed(stream, &ours[usize::try_from(next.0 - 1).unwrap()..], 9);
@@ -277,6 +280,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
                 commit: OperationIndex(0),
                 attributes_from: OperationIndex(0),
                 snapshot_follows: false,
+                new_member_after: OperationIndex(0),
             },
         });
         fixture.feed(stream, &ours, 5);
@@ -316,6 +320,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     fixture.feed(stream, &ours[2..], 4);
@@ -403,6 +408,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
             commit: OperationIndex(50),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     attach(&mut fixture, 40, Some(cluster(1)));
@@ -437,6 +443,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
             commit: OperationIndex(50),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     assert!(closed(&fixture.take_other_effects()).is_none());

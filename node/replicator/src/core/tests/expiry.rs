@@ -21,8 +21,8 @@ use crate::core::{
     ReplicatorCoreEvent, ReplicatorStreamId, ToReplicator,
 };
 
-fn append(log: &mut Vec<LogOperation>, subject: &str, data: Vec<u8>) {
-    let last = log.last().map(LogOperation::position).unwrap_or_default();
+pub(super) fn append(log: &mut Vec<LogOperation>, subject: &str, data: Vec<u8>) {
+    let last = log.last().map_or_default(LogOperation::position);
     let mut operation = follows_at(last, 1_000, data);
     let attributes = operation.attributes.as_mut().unwrap();
     attributes.envelope = EncodedSubjectAndHeaders::new(subject, []).unwrap();
@@ -31,7 +31,7 @@ fn append(log: &mut Vec<LogOperation>, subject: &str, data: Vec<u8>) {
 }
 
 /// Four chunks of jobs, with orders at 5, 20 and 35.
-fn jobs_and_orders() -> (ReplicatorFixture, Vec<LogOperation>) {
+pub(super) fn jobs_and_orders() -> (ReplicatorFixture, Vec<LogOperation>) {
     let mut log = Vec::new();
     for index in 1..=40_u64 {
         let kind = if index % 15 == 5 { "orders" } else { "jobs" };
@@ -57,7 +57,7 @@ fn propose(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, cutoff:
     stream
 }
 
-fn commit_cutoff(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, cutoff: u64) {
+pub(super) fn commit_cutoff(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, cutoff: u64) {
     let stream = propose(fixture, log, cutoff);
     fixture.feed(stream, &[], log.len() as u64);
 }
@@ -70,7 +70,7 @@ fn files(fixture: &ReplicatorFixture) -> Vec<DataFileName> {
 
 /// Checks every committed operation against the original, and returns how many are in holes.
 #[track_caller]
-fn count_holes(fixture: &mut ReplicatorFixture, log: &[LogOperation]) -> usize {
+pub(super) fn count_holes(fixture: &mut ReplicatorFixture, log: &[LogOperation]) -> usize {
     let commit = fixture.core.status().commit.index;
     let mut count = 0;
     for original in log.iter().take_while(|it| it.index <= commit) {
@@ -97,14 +97,32 @@ fn run_steps(fixture: &mut ReplicatorFixture, steps: usize) -> bool {
 }
 
 #[test]
+fn every_member_warns_of_unfinished_operations_when_their_cutoff_is_committed() {
+    let (mut fixture, mut log) = jobs_and_orders();
+    let mut record = ExpiryRecord {
+        cutoffs: jobs_through(3),
+        ..ExpiryRecord::default()
+    };
+    record.note_unfinished("jobs/", "mail", 2);
+    append(&mut log, EXPIRE_SUBJECT, record.encode());
+    let stream = connect(&mut fixture, NODE_RETAINS);
+    let mut warns_after = |operations: &[LogOperation], commit| {
+        fixture.feed(stream, operations, commit);
+        fixture.take_other_effects().iter().any(|effect| {
+            matches!(effect, ReplicatorCoreEffect::Notice(notice)
+                if notice.to_string().contains("2 unfinished operations of consumer mail, through index 3"))
+        })
+    };
+    assert!(!warns_after(&log[40..], 0));
+    assert!(warns_after(&[], 41));
+}
+
+#[test]
 fn a_chunk_is_written_once_when_the_cutoff_has_passed_its_last_job() {
     let (mut fixture, mut log) = jobs_and_orders();
     propose(&mut fixture, &mut log.clone(), 40);
     assert_eq!(pass(&mut fixture), [], "it is not committed");
-    assert_eq!(
-        fixture.core.position().directory_level,
-        Some(FeatureLevel::CHUNKS)
-    );
+    assert_eq!(fixture.core.position().directory_level, FeatureLevel::CHUNKS);
     for (cutoff, written) in [
         (3, vec![]),
         (9, vec![]),
@@ -120,10 +138,7 @@ fn a_chunk_is_written_once_when_the_cutoff_has_passed_its_last_job() {
     assert!(expiry.freed_bytes("jobs/") > 1_000, "{expiry:?}");
     fixture.restart_after_power_failure();
     assert_eq!(fixture.core.status().expiry, expiry);
-    assert_eq!(
-        fixture.core.position().directory_level,
-        Some(FeatureLevel::EXPIRY)
-    );
+    assert_eq!(fixture.core.position().directory_level, FeatureLevel::EXPIRY);
     assert_eq!(count_holes(&mut fixture, &log), 37);
     assert_eq!(fetch(&mut fixture, 6).unwrap()[0].index, OperationIndex(19));
     assert_eq!(files(&fixture), [chunk(1, 40)]);
@@ -334,7 +349,7 @@ fn a_fork_inside_a_hole_ends_it_where_the_log_of_the_node_begins() {
 }
 
 /// An order after each hole. The second hole is longer than the map of a segment can tell.
-fn sparse_history() -> Vec<LogOperation> {
+pub(super) fn sparse_history() -> Vec<LogOperation> {
     let mut log = Vec::<LogOperation>::new();
     for index in [100, 1 << 40, (1 << 40) + 2].map(OperationIndex) {
         let first = log.last().map_or(OperationIndex(1), |last| last.index + 1);
@@ -349,7 +364,7 @@ fn sparse_history() -> Vec<LogOperation> {
     log
 }
 
-fn copy(fixture: &mut ReplicatorFixture, stream: ReplicatorStreamId, operations: &[LogOperation]) {
+pub(super) fn copy(fixture: &mut ReplicatorFixture, stream: ReplicatorStreamId, operations: &[LogOperation]) {
     let copied = CopiedOperations::with_cutoffs(operations, OperationIndex(0), &jobs_through(1 << 50));
     let message = ToReplicator::decode(ToReplicator::Copied(copied).encode()).unwrap();
     fixture.handle(ReplicatorCoreEvent::Received { stream, message });
@@ -393,7 +408,7 @@ fn copied_holes_are_stored_with_their_cutoffs_or_not_at_all() {
 }
 
 #[test]
-fn a_hole_needs_cutoffs_and_stops_an_executor() {
+fn a_hole_needs_cutoffs_and_is_passed_over() {
     let log = sparse_history();
     let mut fixture = sealed(&[], 1);
     connect(
@@ -404,7 +419,7 @@ fn a_hole_needs_cutoffs_and_stops_an_executor() {
 
     let stream = connect(&mut fixture, NODE_RETAINS);
     copy(&mut fixture, stream, &log);
-    let why = fatal(&fixture.other_effects).unwrap();
-    assert!(why.contains("needs operation 1, which has expired"), "{why}");
-    assert!(fixture.runs.is_empty());
+    fixture.settle();
+    assert_eq!(fatal(&fixture.other_effects), None);
+    assert_eq!(fixture.progress.durable_executed_index, log[5].index);
 }

@@ -11,11 +11,10 @@ use crate::core::{
     ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
 };
 
-/// Without `retain_all`, hardly anything would be kept.
+/// With a cap, hardly anything would be kept.
 fn config() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
-            retain_all: true,
             cache_bytes: 64 << 10,
             trailing_bytes: Some(0),
             unexecuted_bytes_max: Some(0),
@@ -108,13 +107,10 @@ fn snapshot_that_would_leave_a_gap_is_refused() {
 #[test]
 fn directory_keeps_the_level_of_its_formats() {
     let (mut fixture, stream) = filled(config(), &long_log(3));
-    assert_eq!(fixture.core.position().directory_level, Some(FeatureLevel::FIRST));
+    assert_eq!(fixture.core.position().directory_level, FeatureLevel::ATTRIBUTES);
     let message = ToReplicator::SealHistory { retain_all: true };
     fixture.handle(ReplicatorCoreEvent::Received { stream, message });
     fixture.settle();
     fixture.restart_after_kill();
-    assert_eq!(
-        fixture.core.position().directory_level,
-        Some(FeatureLevel::CHUNKS)
-    );
+    assert_eq!(fixture.core.position().directory_level, FeatureLevel::CHUNKS);
 }

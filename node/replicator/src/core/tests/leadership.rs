@@ -3,6 +3,7 @@
 use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorPlacement};
 use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::RetentionCap;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
 use crate::core::{
@@ -14,6 +15,7 @@ fn on_leader() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             cache_bytes: 0,
+            cap: Some(RetentionCap::default()),
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)
@@ -413,6 +415,7 @@ fn restored_operations_are_not_executed_even_after_a_crash() {
         commit: OperationIndex(6),
         attributes_from: OperationIndex(0),
         snapshot_follows: false,
+        new_member_after: OperationIndex(0),
     };
     fixture.handle(ReplicatorCoreEvent::Received { stream, message });
     assert_eq!(executed(&mut fixture), [5, 6]);

@@ -1,11 +1,13 @@
 //! Tests of the whole core on a simulated disk.
 
 mod attributes;
+mod caps;
 mod crashes;
 mod erasure;
 mod execution;
 mod executor;
 mod expiry;
+mod features;
 mod history;
 mod identity;
 mod leadership;
@@ -20,4 +22,5 @@ mod scrubs;
 mod sealing;
 mod snapshots;
 mod submissions;
+mod versions;
 mod writing;

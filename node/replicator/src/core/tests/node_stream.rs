@@ -195,8 +195,7 @@ fn position_is_the_first_message() {
     let (mut fixture, _) = ReplicatorFixture::holding(&ours, 2);
     let stream = fixture.opened();
     let empty = ReplicatorPosition {
-        feature_level: FeatureLevel::LATEST,
-        directory_level: Some(FeatureLevel::FIRST),
+        directory_level: FeatureLevel::ATTRIBUTES,
         ..ReplicatorPosition::default()
     };
     let expected = ReplicatorPosition {
@@ -308,6 +307,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
                     commit: OperationIndex(committed),
                     attributes_from: OperationIndex(0),
                     snapshot_follows: false,
+                    new_member_after: OperationIndex(0),
                 },
             });
             assert_eq!(fixture.core.position().cluster_id, Some(cluster), "{name}");
@@ -379,6 +379,7 @@ fn new_member_id_is_recorded() {
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     let before = Some(member(11));
@@ -409,6 +410,7 @@ fn messages_on_a_replaced_stream_are_ignored() {
             commit: OperationIndex(0),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
@@ -430,6 +432,7 @@ fn node_that_catches_up_starts_the_stream_again() {
             commit: OperationIndex(3),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     fixture.feed(stream, &ours[3..], 4);
@@ -460,6 +463,7 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     reasons.push(fixture.core.readiness());

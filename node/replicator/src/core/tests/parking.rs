@@ -326,16 +326,29 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
 }
 
 #[test]
-fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
+fn outcomes_before_a_later_beginning_stay_unknown_after_a_restart() {
+    let operations = log(&[1; 5]);
+    let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &operations[..2]);
+    mark(&mut fixture, stream, (None, 2), Some(&[2]));
+    fixture.settle();
+    fixture.restart_after_kill();
+    fixture.started(ReplicatorStartAction::BeginAfter(operations[4].position()), 5);
+    fixture.settle();
+    fixture.restart_after_kill();
+    assert_eq!(fixture.core.position().base.index, OperationIndex(5));
+    assert_eq!(
+        [2, 4].map(|index| fixture.core.parking().cause(OperationIndex(index))),
+        [Some(NotExecutedReason::Parked), Some(NotExecutedReason::Unknown)]
+    );
+}
+
+#[test]
+fn without_a_committed_set_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
     let (mut fixture, stream) = fed(config(ExecutorPlacement::Leader), &log(&[1; 3]));
     mark(&mut fixture, stream, (Some(1), 1), None);
     fixture.settle();
     let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(fixture.take_other_effects().iter().any(rejects));
-    assert_eq!(
-        fixture.core.parking().status().1,
-        Some(OperationParkingBlockedReason::FeatureLevel)
-    );
     assert_eq!(
         [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
         [Some(NotExecutedReason::Unknown), None]
@@ -363,10 +376,6 @@ fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     fixture.settle();
     let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(fixture.take_other_effects().iter().any(rejects));
-    assert_eq!(
-        fixture.core.parking().status().1,
-        Some(OperationParkingBlockedReason::FeatureLevel)
-    );
 }
 
 #[test]

@@ -102,6 +102,7 @@ fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
             commit: last.index,
             attributes_from: OperationIndex(1),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         };
         fixture.handle(ReplicatorCoreEvent::Received { stream, message });
         log.push(follows_at(last, 99, "after the recovery"));

@@ -1,12 +1,13 @@
-//! How much of the log is kept for clients that watch.
+//! How much of the log a cap keeps.
 
 use std::time::Duration;
 
-use raftlog_history::{OperationFetchError, ReplicatorLogConfig, RetentionLimits};
+use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::RetentionCap;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
-use super::snapshots::{fetch, filled, long_log};
+use super::snapshots::{fetch, filled, long_log, noise};
 use crate::core::{
     OperationPosition, ReplicatorCoreConfig, ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
 };
@@ -15,11 +16,11 @@ use crate::core::{
 const PER_SEGMENT: u64 = 34;
 const AGE: Duration = Duration::from_secs(32);
 
-fn config(retention: RetentionLimits) -> ReplicatorCoreConfig {
+fn config(retention: RetentionCap) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             cache_bytes: 64 << 10,
-            retention,
+            cap: Some(retention),
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)
         },
@@ -60,10 +61,10 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
             u64::MAX,
             (57, 90),
         ),
-        ("the node needs it", Some(0), mib(0), 20, (0, 0)),
+        ("the node needs it", Some(0), mib(0), 10, (0, 0)),
         ("the node needs some of it", Some(0), mib(0), 100, (67, 100)),
     ] {
-        let retention = RetentionLimits {
+        let retention = RetentionCap {
             operations,
             bytes,
             age: None,
@@ -106,30 +107,30 @@ fn volume_size_limits_the_log() {
     // 36 MB on a volume of 64 MiB.
     for (retention, is_cut_short) in [
         (
-            RetentionLimits {
+            RetentionCap {
                 operations: Some(u64::MAX),
-                ..RetentionLimits::default()
+                ..RetentionCap::default()
             },
             true,
         ),
         (
-            RetentionLimits {
+            RetentionCap {
                 bytes: Some(u64::MAX),
-                ..RetentionLimits::default()
+                ..RetentionCap::default()
             },
             true,
         ),
         (
-            RetentionLimits {
+            RetentionCap {
                 age: Some(AGE),
-                ..RetentionLimits::default()
+                ..RetentionCap::default()
             },
             true,
         ),
         (
-            RetentionLimits {
+            RetentionCap {
                 bytes: Some(8 << 20),
-                ..RetentionLimits::default()
+                ..RetentionCap::default()
             },
             false,
         ),
@@ -139,7 +140,7 @@ fn volume_size_limits_the_log() {
         let mut previous = OperationPosition::default();
         let mut most = 0;
         for _ in 0..600 {
-            let operation = follows(previous, 1, vec![7; 60_000]);
+            let operation = follows(previous, 1, noise());
             previous = operation.position();
             fixture.feed(stream, &[operation], previous.index.0);
             fixture.settle();
@@ -157,16 +158,19 @@ fn volume_size_limits_the_log() {
         // The kept log, the segments that are being written and prepared, a segment that is only partly beyond the
         // limit, and two that will be reused.
         let least = if is_cut_short { 16 << 20 } else { 8 << 20 };
-        assert!(status.wal_bytes >= least, "{retention:?}: {status:?}");
+        assert!(
+            status.wal_bytes + status.chunk_bytes >= least,
+            "{retention:?}: {status:?}"
+        );
         assert!(most <= (16 << 20) + 5 * (2 << 20), "{retention:?}: {most} bytes");
     }
 }
 
 #[test]
-fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_the_space() {
+fn cap_without_limits_keeps_up_to_a_quarter_of_the_volume_unless_others_need_the_space() {
     // 21 MB on a volume of 64 MiB.
     let ours = long_log(350);
-    let (mut fixture, stream) = filled(config(RetentionLimits::default()), &ours);
+    let (mut fixture, stream) = filled(config(RetentionCap::default()), &ours);
     fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::SnapshotKept {
@@ -204,9 +208,9 @@ fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_t
 #[test]
 fn old_operations_are_dropped_without_new_operations() {
     let ours = long_log(150);
-    let retention = RetentionLimits {
+    let retention = RetentionCap {
         age: Some(AGE),
-        ..RetentionLimits::default()
+        ..RetentionCap::default()
     };
     for (name, restart, clocks) in [
         ("it runs on", None, [11_000, 41_999, 42_000]),
@@ -259,18 +263,18 @@ fn old_operations_are_dropped_without_new_operations() {
 #[test]
 fn new_age_limit_starts_with_the_current_log() {
     let ours = long_log(150);
-    let retention = RetentionLimits {
+    let retention = RetentionCap {
         age: Some(AGE),
-        ..RetentionLimits::default()
+        ..RetentionCap::default()
     };
     // Without ages, like the directory of an earlier release.
-    let limit = RetentionLimits {
+    let limit = RetentionCap {
         operations: Some(1_000),
-        ..RetentionLimits::default()
+        ..RetentionCap::default()
     };
     let (mut fixture, _) = filled(config(limit), &ours);
     tick(&mut fixture, 5_000);
-    fixture.config.log.retention = retention;
+    fixture.config.log.cap = Some(retention);
     for (clock, is_dropped) in [(100_000, false), (131_999, false), (132_000, true)] {
         if clock == 100_000 {
             fixture.restart_after_power_failure();
@@ -289,9 +293,9 @@ fn new_age_limit_starts_with_the_current_log() {
 
 #[test]
 fn ticks_without_commits_write_nothing() {
-    let retention = RetentionLimits {
+    let retention = RetentionCap {
         age: Some(AGE),
-        ..RetentionLimits::default()
+        ..RetentionCap::default()
     };
     let (mut fixture, _) = filled(config(retention), &log(&[1, 1, 1]));
     tick(&mut fixture, 10_000);

@@ -8,7 +8,7 @@ use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
 use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
-use raftlog_replicate_log::PROTOCOL_VERSION;
+use raftlog_replicate_log::RetentionCap;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, DiskIoOp, DiskOpId};
 use raftlog_time::UnixMicros;
@@ -22,6 +22,7 @@ use crate::core::{
 };
 
 pub(super) const NODE: u32 = 1;
+const SETTLE_STEPS_MAX: u32 = 100_000;
 
 pub(super) fn cluster(raw: u64) -> ClusterId {
     ClusterId::new(raw).unwrap()
@@ -135,6 +136,12 @@ impl ReplicatorFixture {
         )
     }
 
+    pub(super) fn with_cap() -> Self {
+        let mut config = Self::new().config;
+        config.log.cap = Some(RetentionCap::default());
+        Self::with(config, 1)
+    }
+
     pub(super) fn with(config: ReplicatorCoreConfig, seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut disk = MemoryDisk::new(64 << 20);
@@ -165,7 +172,16 @@ impl ReplicatorFixture {
     /// A replicator with these operations, of which `commit` are committed and executed, all on disk, and the
     /// stream of its node.
     pub(super) fn holding(operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
-        let mut fixture = Self::new();
+        Self::new().hold(operations, commit)
+    }
+
+    /// Like [`ReplicatorFixture::holding`], with a cap. Only then may a snapshot replace its operations.
+    pub(super) fn holding_with_cap(operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
+        Self::with_cap().hold(operations, commit)
+    }
+
+    fn hold(self, operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
+        let mut fixture = self;
         let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
         fixture.feed(stream, operations, commit);
         fixture.settle();
@@ -295,7 +311,12 @@ impl ReplicatorFixture {
 
     /// Lets disk, executor and clock proceed until nothing is pending.
     pub(super) fn settle(&mut self) {
-        while self.disk_step() || self.release_step() || self.execute_step() || self.wake_step() {}
+        for _ in 0..SETTLE_STEPS_MAX {
+            if !(self.disk_step() || self.release_step() || self.execute_step() || self.wake_step()) {
+                return;
+            }
+        }
+        panic!("the core does not settle: {:?}", self.core.status());
     }
 
     pub(super) fn next_stream(&mut self) -> ReplicatorStreamId {
@@ -330,14 +351,13 @@ impl ReplicatorFixture {
             member_id: member,
             node,
             parent,
-            protocol_version: PROTOCOL_VERSION,
             log_start: None,
         };
         self.handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
         stream
     }
 
-    /// Opens a stream and sends `ConsumerStartJson`.
+    /// Opens a stream and sends the start message. A replicator that is to drop operations is also told to seal them.
     pub(super) fn started(&mut self, action: ReplicatorStartAction, commit: u64) -> ReplicatorStreamId {
         let stream = self.opened();
         self.handle(ReplicatorCoreEvent::Received {
@@ -347,8 +367,13 @@ impl ReplicatorFixture {
                 commit: OperationIndex(commit),
                 attributes_from: OperationIndex(0),
                 snapshot_follows: false,
+                new_member_after: OperationIndex(0),
             },
         });
+        if !self.core.status().retain_all {
+            let message = ToReplicator::SealHistory { retain_all: false };
+            self.handle(ReplicatorCoreEvent::Received { stream, message });
+        }
         stream
     }
 

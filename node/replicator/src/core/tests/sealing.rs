@@ -4,11 +4,11 @@ use std::num::NonZeroU64;
 
 use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
+use raftlog_replicate_log::{CopiedOperations, RetainedHistory, RetentionCap};
 use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp};
 use rand::RngExt as _;
 
-use super::rig::{NODE, ReplicatorFixture, fatal, follows_at};
+use super::rig::{NODE, ReplicatorFixture, fatal, follows, follows_at};
 use super::scrubs::tick;
 use super::snapshots::{fetch, filled, long_log};
 use crate::core::{
@@ -17,11 +17,10 @@ use crate::core::{
 };
 
 pub(super) const NODE_RETAINS: ToReplicator = ToReplicator::SealHistory { retain_all: true };
-const NODE_DROPS: ToReplicator = ToReplicator::SealHistory { retain_all: false };
+pub(super) const NODE_DROPS: ToReplicator = ToReplicator::SealHistory { retain_all: false };
 
 pub(super) fn config(chunk_operations: u64) -> ReplicatorCoreConfig {
     let log = ReplicatorLogConfig {
-        retain_all: true,
         cache_bytes: 0,
         segment_bytes: Some(2 << 20),
         chunk_operations: NonZeroU64::new(chunk_operations).unwrap(),
@@ -119,7 +118,11 @@ fn no_crash_loses_an_operation_that_was_reported_as_kept() {
 
 #[test]
 fn an_old_history_moves_into_chunks_with_little_free_space_and_under_reads() {
-    let log = long_log(300);
+    let mut log: Vec<LogOperation> = Vec::new();
+    for _ in 0..300 {
+        let previous = log.last().map_or_default(LogOperation::position);
+        log.push(follows(previous, 1, vec![7; 60_000]));
+    }
     let (mut fixture, _) = filled(config(u64::MAX), &log);
     fixture.restart_after_kill();
     let before = fixture.disk.used_bytes();
@@ -251,13 +254,16 @@ fn a_chunk_waits_for_space_and_the_node_learns_of_it() {
 }
 
 #[test]
-fn whole_chunks_are_dropped_only_once_neither_process_retains_all() {
+fn whole_chunks_are_dropped_only_while_the_node_does_not_overrule_the_cap() {
     let log = events("order", 45);
     let mut fixture = sealed(&log, 1);
-    fixture.config.log.retain_all = false;
-    fixture.config.log.retention.operations = Some(20);
+    fixture.config.log.cap = Some(RetentionCap {
+        operations: Some(20),
+        ..RetentionCap::default()
+    });
     for (of_node, first) in [(NODE_RETAINS, 1), (NODE_DROPS, 21), (NODE_RETAINS, 21)] {
         fixture.restart_after_power_failure();
+        let is_overruled = of_node == NODE_RETAINS;
         let stream = connect(&mut fixture, of_node);
         let message = ToReplicator::SnapshotKept {
             index: OperationIndex(45),
@@ -265,7 +271,7 @@ fn whole_chunks_are_dropped_only_once_neither_process_retains_all() {
         fixture.handle(ReplicatorCoreEvent::Received { stream, message });
         fixture.settle();
         assert_eq!(fixture.core.status().first_index.0, first);
-        assert_eq!(fixture.progress.history.is_some(), first == 1);
+        assert_eq!(fixture.progress.history.is_some(), is_overruled);
         assert_eq!(fixture.disk.content(chunk(11, 20)).is_some(), first == 1);
     }
     assert_eq!(

@@ -1,9 +1,14 @@
 //! Snapshots that are sent to the node or restored, and compaction.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{LogStorageNotice, OperationFetchError, ReplicatorLogConfig};
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::RetentionCap;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
@@ -74,14 +79,24 @@ fn indexes(fixture: &ReplicatorFixture) -> (u64, u64, u64, u64) {
     )
 }
 
-/// Operations of 60,000 bytes, of which a segment holds 34.
+/// 60,000 bytes that do not compress.
+pub(super) fn noise() -> Bytes {
+    static NOISE: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut data = vec![0; 60_000];
+        ChaCha8Rng::seed_from_u64(7).fill_bytes(&mut data);
+        data.into()
+    });
+    NOISE.clone()
+}
+
+/// Operations of [`noise`], of which a segment holds 34.
 pub(super) fn long_log(operations: u64) -> Vec<LogOperation> {
     let mut log: Vec<LogOperation> = Vec::new();
     for _ in 0..operations {
         let previous = log
             .last()
             .map_or(OperationPosition::default(), LogOperation::position);
-        log.push(follows(previous, 1, vec![7; 60_000]));
+        log.push(follows(previous, 1, noise()));
     }
     log
 }
@@ -90,6 +105,7 @@ fn small() -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             cache_bytes: 64 << 10,
+            cap: Some(RetentionCap::default()),
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)
@@ -138,7 +154,7 @@ pub(super) fn fetch(
 
 #[test]
 fn snapshots_contain_durably_executed_operations() {
-    let mut fixture = ReplicatorFixture::new();
+    let mut fixture = ReplicatorFixture::with_cap();
     let ours = log(&[1, 1, 2]);
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     fixture.handle(ReplicatorCoreEvent::Received {
@@ -192,7 +208,7 @@ fn restored_snapshot_replaces_the_log() {
     for (terms, commit) in [(&[1, 1, 1, 1, 1][..], 3), (&[], 0), (&[1, 1, 1, 2, 2], 3)] {
         for power_failure in [false, true] {
             let ours = log(terms);
-            let (mut fixture, _) = ReplicatorFixture::holding(&ours, commit);
+            let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours, commit);
             let stream = fixture.started(restore(POSITION_8), 20);
             chunk(&mut fixture, stream, 0, &STATE[..1]);
             fixture.settle();
@@ -251,7 +267,7 @@ fn restored_snapshot_replaces_the_log() {
 
 #[test]
 fn restored_snapshot_without_later_operations_survives_a_restart() {
-    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1]), 2);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1, 1]), 2);
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.settle();
@@ -273,7 +289,7 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
 
 #[test]
 fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
-    let mut fixture = ReplicatorFixture::new();
+    let mut fixture = ReplicatorFixture::with_cap();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 20);
     fixture.feed(stream, &log(&[1, 1, 1]), 3);
     let stream = fixture.started(restore(POSITION_8), 20);
@@ -292,7 +308,7 @@ fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
 #[test]
 fn snapshot_waits_until_the_executor_has_finished() {
     let ours = log(&[1, 1, 1]);
-    let mut fixture = ReplicatorFixture::new();
+    let mut fixture = ReplicatorFixture::with_cap();
     let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     fixture.feed(stream, &ours, 3);
     let stream = fixture.started(restore(POSITION_8), 8);
@@ -313,7 +329,7 @@ fn snapshot_waits_until_the_executor_has_finished() {
 #[test]
 fn interrupted_restore_keeps_the_log_and_can_be_repeated() {
     let ours = log(&[1, 1, 1]);
-    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 2);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours, 2);
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, &STATE[..1]);
     fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
@@ -333,7 +349,7 @@ fn interrupted_restore_keeps_the_log_and_can_be_repeated() {
 
 #[test]
 fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
-    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]), 1);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1]), 1);
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.take_other_effects();
@@ -353,7 +369,7 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     fixture.settle();
     assert_eq!(positions(&mut fixture), [(stream, 8)]);
     // A shutdown also completes the write.
-    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]), 1);
+    let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&log(&[1]), 1);
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.handle(ReplicatorCoreEvent::Stop);
@@ -402,7 +418,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
     ];
     for (name, action, chunks) in cases {
         let ours = log(&[1, 1, 1, 1, 1]);
-        let (mut fixture, _) = ReplicatorFixture::holding(&ours, 3);
+        let (mut fixture, _) = ReplicatorFixture::holding_with_cap(&ours, 3);
         let stream = fixture.started(action, 3);
         for (offset, data) in chunks {
             chunk(&mut fixture, stream, *offset, data);
@@ -425,7 +441,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
 
 #[test]
 fn start_during_a_restore_is_refused() {
-    let mut fixture = ReplicatorFixture::new();
+    let mut fixture = ReplicatorFixture::with_cap();
     let stream = fixture.started(restore(POSITION_8), 8);
     chunk(&mut fixture, stream, 0, STATE);
     fixture.handle(ReplicatorCoreEvent::Received {
@@ -435,6 +451,7 @@ fn start_during_a_restore_is_refused() {
             commit: OperationIndex(0),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         },
     });
     assert!(rejected(&mut fixture).is_some());
@@ -443,11 +460,11 @@ fn start_during_a_restore_is_refused() {
 }
 
 #[test]
-fn compaction_drops_only_whole_unneeded_segments() {
+fn compaction_drops_only_whole_unneeded_chunks() {
     let ours = long_log(150);
     for (trailing_bytes, kept, least, most) in [
         (Some(0), 0, 0, 0),
-        (Some(0), 20, 0, 0),
+        (Some(0), 10, 0, 0),
         (Some(0), 100, 66, 100),
         (Some(0), u64::MAX, 100, 149),
         (Some(3 << 20), 100, 60, 100),
@@ -522,7 +539,7 @@ fn disk_usage_is_limited_under_constant_load() {
     let mut previous = OperationPosition::default();
     let mut most = 0;
     for round in 0..2_000_u64 {
-        let operation = follows(previous, 1, vec![7; 60_000]);
+        let operation = follows(previous, 1, noise());
         previous = operation.position();
         fixture.feed(stream, &[operation], previous.index.0);
         fixture.settle();
@@ -573,17 +590,7 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
             message: ToReplicator::SnapshotKept { index },
         });
     }
-    let full: Vec<bool> = fixture
-        .take_other_effects()
-        .into_iter()
-        .filter_map(|effect| match effect {
-            ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogStorageNotice::DiskFull {
-                full, ..
-            })) => Some(full),
-            _ => None,
-        })
-        .collect();
-    assert!(full.starts_with(&[true, false]), "{full:?}");
+    assert!(fixture.core.status().history_cut_short && !fixture.progress.disk_full);
     assert!(fixture.core.status().compacted_through > OperationIndex(100));
     assert_eq!(indexes(&fixture), (300, 300, 300, 300));
     fixture.restart_after_power_failure();
@@ -716,6 +723,7 @@ impl CrashScenarioFixture {
                     commit,
                     attributes_from: OperationIndex(0),
                     snapshot_follows: false,
+                    new_member_after: OperationIndex(0),
                 },
             });
             if last >= OperationIndex(base as u64) {

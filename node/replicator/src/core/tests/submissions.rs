@@ -4,6 +4,7 @@ use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorPl
 use raftlog_history::ReplicatorLogConfig;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::CopiedOperations;
+use raftlog_replicate_log::RetentionCap;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, follows_in_submission};
 use crate::core::{
@@ -27,6 +28,7 @@ fn config(executor: ExecutorKind, cache_bytes: usize) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
             cache_bytes,
+            cap: Some(RetentionCap::default()),
             trailing_bytes: Some(0),
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)

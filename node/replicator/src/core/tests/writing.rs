@@ -78,6 +78,7 @@ fn executed_index_on_disk_is_never_ahead_of_the_executor() {
 fn full_disk_stops_the_feed_until_there_is_room() {
     let config = ReplicatorCoreConfig {
         log: ReplicatorLogConfig {
+            cap: Some(raftlog_replicate_log::RetentionCap::default()),
             unpersisted_bytes_max: 4 << 20,
             segment_bytes: Some(2 << 20),
             ..ReplicatorLogConfig::new(NODE)

@@ -155,14 +155,14 @@ impl ConsumerRuntime {
     }
 
     /// Finds the index of a call's start: the first operation at or after a time, or for "first" the oldest that any member keeps. A
-    /// redelivery names its index, which only has to be kept.
+    /// redelivery starts at its subject's first operation from its index on.
     async fn look_up_start(
         &self,
         call: &ConsumerApiCall,
         before_start: Option<OperationIndex>,
     ) -> Result<OperationIndex, ConsumerRejection> {
         if let Request::Redeliver(request) = &call.request {
-            return self.check_retained(OperationIndex(request.from_index)).await;
+            return self.first_redelivered(request, call.commit).await;
         }
         let time = match start_of(&call.request) {
             Some(At::TimeMicros(time)) => Some(UnixMicros(time)),
@@ -187,10 +187,18 @@ impl ConsumerRuntime {
         }
     }
 
-    /// Checks that a member keeps the committed operation with which a redelivery begins.
-    async fn check_retained(&self, index: OperationIndex) -> Result<OperationIndex, ConsumerRejection> {
-        match self.history.find(index).await {
-            Ok(()) => Ok(index),
+    async fn first_redelivered(
+        &self,
+        request: &v1::RedeliverRequest,
+        commit: OperationIndex,
+    ) -> Result<OperationIndex, ConsumerRejection> {
+        let from = OperationIndex(request.from_index);
+        match self
+            .history
+            .first_of_subject(&request.subject, from, commit)
+            .await
+        {
+            Ok(first) => first.ok_or(ConsumerRejection::NothingToRedeliver(from)),
             Err(LogQueryError::Gone { first }) => Err(ConsumerRejection::NotRetained(first)),
             Err(LogQueryError::Damaged) => Err(START_DAMAGED),
             Err(LogQueryError::Failed) => Err(START_LOOKUP_FAILED),

@@ -90,13 +90,21 @@ impl ConsumerHistoryReader {
             } => {
                 self.wait_until_committed(through).await?;
                 if through <= after {
-                    return Ok(ExpiryQueryResult::FinishedThrough(through));
+                    return Ok(ExpiryQueryResult::FinishedThrough(through, None));
                 }
                 let young_from = UnixMicros(old_through.0.saturating_add(1));
                 let young = self.reader.first_since(young_from, through).await?;
                 let kept =
                     Box::pin(self.reader.first_schedule_to_keep(&prefix, after + 1..=young - 1)).await?;
-                Ok(ExpiryQueryResult::FinishedThrough(kept.unwrap_or(young) - 1))
+                let Some(kept) = kept else {
+                    return Ok(ExpiryQueryResult::FinishedThrough(young - 1, None));
+                };
+                let behind =
+                    Box::pin(self.reader.first_finished_schedule(&prefix, kept + 1..=young - 1)).await?;
+                Ok(ExpiryQueryResult::FinishedThrough(
+                    kept - 1,
+                    behind.as_ref().and_then(timed),
+                ))
             }
             ExpiryQuery::Counts(lists) => {
                 let mut counts = Vec::new();

@@ -240,18 +240,32 @@ impl ConsumerHistoryReader {
         Ok(response.last_before + 1)
     }
 
-    /// Succeeds if any member keeps this committed operation.
-    pub(super) async fn find(&self, index: OperationIndex) -> Result<(), LogQueryError> {
-        let range = SubjectFilteredLogRange {
-            selection: SubjectSelection::Filter(Arc::default()),
-            from: index,
-            to: index,
-        };
-        let request = FilteredLogReadRequest {
-            range,
-            bytes_max: WEIGHT_MIN,
-        };
-        self.query(request).await.map(drop)
+    /// The first operation of a subject in this committed range that is no tombstone.
+    pub(super) async fn first_of_subject(
+        &self,
+        subject: &str,
+        mut from: OperationIndex,
+        to: OperationIndex,
+    ) -> Result<Option<OperationIndex>, LogQueryError> {
+        while from <= to {
+            // On a full disk, the end of the range may not arrive.
+            let arrived = *self.commits().borrow();
+            let range = SubjectFilteredLogRange {
+                selection: SubjectSelection::Subject(subject.into()),
+                from,
+                to: arrived.clamp(from, to),
+            };
+            let request = FilteredLogReadRequest {
+                range,
+                bytes_max: WEIGHT_MIN,
+            };
+            let response = self.query(request).await?;
+            if let Some(operation) = response.operations.first() {
+                return Ok(Some(OperationIndex(operation.index)));
+            }
+            from = response.through + 1;
+        }
+        Ok(None)
     }
 
     /// Serves the query of another member from the committed part of this log alone. Returns `None` if the query is invalid, and a response

@@ -32,8 +32,6 @@ raftlog_metrics::declare! {
         pub(super) checkpoints: Counter = "raftlog_consumer_checkpoints",
         /// Reads for consumers that another member has answered, because this replicator lacks the operations
         pub(super) member_reads: Counter = "raftlog_consumer_member_reads",
-        /// Operations that the second age of `--expire` has taken before a consumer had finished them, once for each such consumer
-        pub(super) expired_unfinished: Counter = "raftlog_replicator_expired_unfinished_operations",
         /// Size of the operations that consumers have in memory
         pub(super) cached_bytes: Gauge = "raftlog_consumer_cached_bytes",
         /// Calls about consumers that wait for their answer, including pulls
@@ -81,7 +79,7 @@ raftlog_metrics::declare! {
         last_pull_age: Family<MetricLabelPairs<1>, FloatGauge> = "raftlog_consumer_last_pull_age_seconds",
         /// On the leader, by consumer: 1 while it is stalled, by reason `OUT_OF_RANGE`, `CHUNK_DAMAGED` or `TOO_MANY_QUEUES`
         stalled: Family<MetricLabelPairs<2>, Gauge> = "raftlog_consumer_stalled",
-        /// On the leader, by consumer: how near its oldest pending or scheduled operation is to the first retention limit, from 0 to 1, where it may be dropped; 0 with `--retain-all`
+        /// On the leader, by consumer: how near its oldest pending or scheduled operation is to the first retention limit, from 0 to 1, where it may be dropped; 0 without a cap
         retention_used: Family<MetricLabelPairs<1>, FloatGauge> = "raftlog_consumer_retention_used_ratio",
     }
 }

@@ -38,7 +38,7 @@ impl ScheduleWalkDriver {
     }
 
     pub(super) fn control(&mut self, control: &ConsumersControl) {
-        // The node asks for reviews once the log has used any feature of level 6. After a restart, nothing else may need the index.
+        // The node asks for reviews once the log may have a cutoff or a schedule. After a restart, nothing else may need the index.
         if matches!(control, ConsumersControl::ReviewExpiry(_)) {
             self.reader.index().activate();
         }

@@ -274,21 +274,6 @@ impl ConsumerTask {
                         .try_send(Ok(FromReplicator::Expiry(response).encode()));
                 }
             }
-            ExpiryEffect::UnfinishedExpire {
-                consumer,
-                prefix,
-                operations,
-                through,
-            } => {
-                self.shared.metrics.totals.expired_unfinished.inc_by(operations);
-                warn!(
-                    %consumer,
-                    operations,
-                    "Node {}: the second age of the prefix {prefix:?} expires {operations} unfinished operations of consumer {consumer}, \
-                     through index {through}; see 'raftctl consumer show {consumer}' for why it is behind",
-                    self.node
-                );
-            }
         }
     }
 

@@ -20,8 +20,9 @@ use raftlog_executors::{ExecutionCoreAccess as _, ExecutorRuntime, PendingExecut
 use raftlog_history::{HistoryForkPoint, LogStorageNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
-use raftlog_storage::retain_all::RetainAllWarning;
+use raftlog_replicate_log::{
+    ConsumersControl, FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator,
+};
 use raftlog_storage::{DiskCompletion, DiskIoOp, DiskOpId, quarantine};
 use raftlog_telemetry::rate_limited_log::RateLimitedLogger;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -109,9 +110,8 @@ impl ReplicatorDriver {
         trace_logs: ReplicatorProgressLoggers,
         metrics: ReplicatorMetrics,
     ) -> Self {
-        let position = core.position();
         Self {
-            is_bound_by_promise: position.has_promised && !position.retain_all,
+            is_bound_by_promise: config.cap.is_some() && core.status().retain_all,
             core,
             inbox,
             disk,
@@ -131,7 +131,10 @@ impl ReplicatorDriver {
             last_id: 0,
             wake: Box::pin(sleep_until(Instant::now())),
             wake_set: false,
-            ticks: config.retention.tick_interval().map(RetentionAgeClock::ticking),
+            ticks: config
+                .cap
+                .and_then(raftlog_history::age_tick_interval)
+                .map(RetentionAgeClock::ticking),
             end: None,
         }
     }
@@ -182,9 +185,12 @@ impl ReplicatorDriver {
     }
 
     fn warn_when_promise_ends(&mut self) {
-        if self.is_bound_by_promise && !self.core.position().has_promised {
+        if self.is_bound_by_promise && !self.core.status().retain_all {
             self.is_bound_by_promise = false;
-            warn!("Node {}: its replicator {}", self.node, RetainAllWarning::Ended);
+            warn!(
+                "Node {}: its replicator no longer keeps every operation, because it has a cap: it drops old operations from now on",
+                self.node
+            );
         }
     }
 
@@ -215,7 +221,7 @@ impl ReplicatorDriver {
 
     fn send_executor_status(&mut self) {
         let status = self.executor.status(&self.core);
-        for to_node in self.streams.values().filter(|stream| stream.knows_executors) {
+        for to_node in self.streams.values() {
             to_node.executor.send_replace(Some(status.clone()));
         }
     }
@@ -260,20 +266,16 @@ impl ReplicatorDriver {
                 hello,
                 to_node,
             } => {
-                let node = hello.node;
-                if self.core.position().on_leader && !to_node.knows_leaders {
-                    warn!(
-                        peer = node,
-                        "Node {node} does not say whether it leads, as it is of an older version: with --execute-on leader nothing is \
-                         executed here until it is upgraded"
-                    );
-                }
                 self.core
                     .handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
                 if self.core.stream() == Some(stream) {
                     publish(&self.inbox.node_rejects_erasure, to_node.rejects_erasure);
                 }
                 self.streams.insert(stream, to_node);
+            }
+            ReplicatorCoreRequest::OtherVersion(mismatch) => {
+                self.core
+                    .handle(ReplicatorCoreEvent::NodeOfOtherVersion(mismatch));
             }
             ReplicatorCoreRequest::Close { stream } => {
                 self.streams.remove(&stream);
@@ -375,7 +377,10 @@ impl ReplicatorDriver {
                 self.core
                     .handle(ReplicatorCoreEvent::Received { stream, message });
             }
-            (ToReplicator::Consumers(control), _) => {
+            (ToReplicator::Consumers(mut control), _) => {
+                if let ConsumersControl::ReviewExpiry(request) = &mut control {
+                    self.core.add_parked_to(Arc::make_mut(request));
+                }
                 self.update_consumer_stream();
                 if !self.consumers.forward(stream, control) {
                     self.reject(stream, "too many messages about consumers are pending");
@@ -395,6 +400,8 @@ impl ReplicatorDriver {
 
     /// Carries out effects until there are none.
     fn run_effects(&mut self) {
+        // The watches of archivers have to learn of a raise before they can read an operation that follows it.
+        publish(&self.inbox.feature_level, self.core.feature_level());
         // Caches have to learn of an erasure or a cutoff before anybody learns of its commit.
         let erasure = self.core.erasure();
         publish(&self.inbox.last_erasure, erasure.last);
@@ -590,6 +597,11 @@ impl ReplicatorDriver {
     fn log_notice(&self, notice: &ReplicatorNotice) {
         if let ReplicatorNotice::Log(LogStorageNotice::Restored { .. }) = notice {
             self.metrics.snapshots_restored.inc();
+        }
+        if let ReplicatorNotice::Log(LogStorageNotice::UnfinishedExpired { unfinished, time, .. }) = notice
+            && raftlog_process::clock::wall() <= *time + notices::LOSS_COUNTED_FOR
+        {
+            self.metrics.expired_unfinished.inc_by(unfinished.operations);
         }
         notices::log(notice);
     }

@@ -1,15 +1,14 @@
-//! The replicator's part of the [gate](raftlog_application::feature_gate): it notes the watches of archivers for its node, and rejects those
-//! of old archivers once the cluster has used a feature of level 6.
+//! The watches of archivers. An archiver that lacks the cluster's feature level could damage its archive, so it gets no operation. The
+//! node learns of the latest calls, and shows them in its status.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use raftlog_application::feature_gate::{ArchiverCall, ArchiverVersion};
-use raftlog_history::committed::CommittedLog;
+use raftlog_application::archiver::{ArchiverCall, LatestArchiverCalls};
 use raftlog_process::clock;
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::ClusterId;
-use raftlog_replicate_log::archivers::{self, OLD_ARCHIVER_REJECTION};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_replicate_log::archivers;
 use tokio::sync::watch;
 use tonic::{Code, Status};
 
@@ -21,9 +20,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
 /// The state that the watches of archivers share with the stream of the node. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ArchiverRegistry {
-    latest_call: watch::Sender<Option<ArchiverCall>>,
-    /// The cluster whose node has said to reject old archivers. That does not hold for a cluster that is restored from it.
-    rejecting_cluster: watch::Sender<Option<ClusterId>>,
+    latest_calls: watch::Sender<LatestArchiverCalls>,
 }
 
 /// The open watch of an archiver.
@@ -34,13 +31,9 @@ pub(super) struct ArchiverWatch {
 }
 
 impl ArchiverRegistry {
-    pub(super) fn reject_old_archivers(&self, cluster: ClusterId) {
-        self.rejecting_cluster.send_replace(Some(cluster));
-    }
-
-    /// The latest call, which counts as a change at first.
-    pub(super) fn calls(&self) -> watch::Receiver<Option<ArchiverCall>> {
-        let mut calls = self.latest_call.subscribe();
+    /// The latest calls, which count as a change at first.
+    pub(super) fn calls(&self) -> watch::Receiver<LatestArchiverCalls> {
+        let mut calls = self.latest_calls.subscribe();
         calls.mark_changed();
         calls
     }
@@ -52,7 +45,7 @@ impl ArchiverRegistry {
         level: u32,
         peer: Option<SocketAddr>,
     ) -> Result<ArchiverWatch, Status> {
-        let place = peer.map(|peer| format!(" at {}", peer.ip())).unwrap_or_default();
+        let place = peer.map_or_default(|peer| format!(" at {}", peer.ip()));
         let name = format!(
             "a client{place}, which reads the log of node {}",
             handle.status().node
@@ -62,35 +55,78 @@ impl ArchiverRegistry {
             handle: handle.clone(),
             call: archivers::new_call(clock::now(), level, &name),
         };
-        // The leader also has to learn of a rejected call, for its status.
-        self.latest_call.send_replace(Some(watch.call.clone()));
+        // The node also has to learn of a rejected call.
+        self.note(&watch.call);
         watch.check()?;
         Ok(watch)
+    }
+
+    fn note(&self, call: &ArchiverCall) {
+        self.latest_calls
+            .send_modify(|calls| calls.note(clock::now(), call.clone()));
     }
 }
 
 impl ArchiverWatch {
     /// Fails if the watch may not send the operations that it has read.
     pub(super) fn check(&mut self) -> Result<(), Status> {
-        if self.call.version == ArchiverVersion::Old && self.has_cluster_used_level_6() {
-            return Err(error::status(
-                Code::FailedPrecondition,
-                reason::FEATURE_UNAVAILABLE,
-                OLD_ARCHIVER_REJECTION,
-            ));
-        }
         let now = clock::now();
         if self.call.age(now) >= RENEWAL_INTERVAL {
             self.call.noted_at = now;
-            self.registry.latest_call.send_replace(Some(self.call.clone()));
+            self.registry.note(&self.call);
         }
-        Ok(())
+        check_level(&self.call, self.handle.feature_level())
+    }
+}
+
+/// While the cluster's level is unknown, it may be any that this version supports.
+fn check_level(call: &ArchiverCall, level: Option<FeatureLevel>) -> Result<(), Status> {
+    match level {
+        Some(level) if call.lacks(level) => {
+            let message = archivers::rejection_message(call, level);
+            Err(error::status(
+                Code::FailedPrecondition,
+                reason::FEATURE_UNAVAILABLE,
+                message,
+            ))
+        }
+        None if call.lacks(FeatureLevel::LATEST) => {
+            let message = format!(
+                "this replicator does not know the cluster's feature level until its node feeds it, and this archiver supports only \
+                 level {}: try another replicator, or run a newer archiver",
+                call.level_max
+            );
+            Err(error::status(Code::Unavailable, reason::NO_LEADER, message))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_time::MonotonicTime;
+
+    use super::*;
+
+    const OUTDATED: FeatureLevel = FeatureLevel::SERVED_MIN;
+    const LATEST: FeatureLevel = FeatureLevel::LATEST;
+
+    fn call(level: FeatureLevel) -> ArchiverCall {
+        archivers::new_call(MonotonicTime(0), level.get().into(), "an archiver")
     }
 
-    /// Cutoffs show it also after a start without the node, and while history is copied.
-    fn has_cluster_used_level_6(&self) -> bool {
-        let rejecting = *self.registry.rejecting_cluster.borrow();
-        let is_told = rejecting.is_some() && rejecting == *self.handle.cluster().borrow();
-        is_told || !CommittedLog::cutoffs(&self.handle).borrow().is_empty()
+    #[test]
+    fn archiver_is_served_only_if_it_is_known_to_support_the_level() {
+        for (archiver, cluster, expected) in [
+            (OUTDATED, Some(OUTDATED), Ok(())),
+            (OUTDATED, Some(LATEST), Err(Code::FailedPrecondition)),
+            (OUTDATED, None, Err(Code::Unavailable)),
+            (LATEST, Some(OUTDATED), Ok(())),
+            (LATEST, Some(LATEST), Ok(())),
+            (LATEST, None, Ok(())),
+        ] {
+            let checked = check_level(&call(archiver), cluster).map_err(|status| status.code());
+            assert_eq!(checked, expected, "{archiver} at {cluster:?}");
+        }
     }
 }

@@ -9,8 +9,8 @@ use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::history_requests::{
-    ErasureProgressRequest, ErasureProgressResponse, ErasureRangeResponse, LateFiringsRequest,
-    LateFiringsResponse,
+    AgedOperationsRequest, AgedOperationsResponse, ErasureProgressRequest, ErasureProgressResponse,
+    ErasureRangeResponse, LateFiringsRequest, LateFiringsResponse,
 };
 use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
@@ -28,6 +28,13 @@ pub(super) async fn range(
     let mut erasure =
         ErasureSelection::from_request(request).map_err(|why| wire::invalid(&why.to_string()))?;
     await_commit(request.through, shared).await?;
+    if !request.force
+        && let Some(slip) = Box::pin(shared.reader.unmatched_pattern(&erasure)).await?
+    {
+        return Err(wire::invalid(&format!(
+            "{slip}; or set force (--force) if you mean it"
+        )));
+    }
     let covers_expired = shared
         .reader
         .narrow(&mut erasure, request.before_micros.map(UnixMicros))
@@ -51,6 +58,7 @@ pub(super) async fn range(
         through: erasure.through,
         covers_expired,
         has_schedules,
+        withdrawn_settings: Vec::new(),
     };
     Ok(ErasureRangeResponse { range, settings })
 }
@@ -60,11 +68,33 @@ pub(super) async fn late_firings(
     request: LateFiringsRequest,
     shared: &ReplicatorGrpcState,
 ) -> Result<LateFiringsResponse, Status> {
-    await_commit(request.erasure.0, shared).await?;
+    await_commit(request.to.0, shared).await?;
     let operation = CommittedLog::look_up(&shared.handle, request.erasure).await?;
     let erasure = operation.as_ref().and_then(ErasureSelection::of);
-    let erasure = erasure.ok_or_else(|| wire::invalid("to_index has to be the index of an erasure"))?;
+    let erasure = erasure.ok_or_else(|| wire::invalid("give the index of an erasure"))?;
     Ok(Box::pin(shared.reader.late_firings(&erasure, request)).await?)
+}
+
+/// The next operations that an erasure by time has to select by index.
+pub(super) async fn aged_operations(
+    request: &AgedOperationsRequest,
+    shared: &ReplicatorGrpcState,
+) -> Result<AgedOperationsResponse, Status> {
+    let erasure = &request.erasure;
+    let selection = ErasureSelection {
+        from: request.from.0,
+        through: request.to.0.min(erasure.through),
+        ..ErasureSelection::from_request(erasure).map_err(|why| wire::invalid(&why.to_string()))?
+    };
+    await_commit(erasure.through, shared).await?;
+    let before = UnixMicros(erasure.before_micros());
+    let commit = *shared.handle.commit().borrow();
+    Ok(Box::pin(
+        shared
+            .reader
+            .aged_operations(&selection, request.kind, before, commit),
+    )
+    .await?)
 }
 
 pub(super) async fn await_commit(index: u64, shared: &ReplicatorGrpcState) -> Result<(), Status> {
@@ -111,6 +141,8 @@ pub(super) async fn progress(
         state: state.into(),
         erased_through: status.erasure.erased_through.0,
         message,
+        knows_archive: false,
+        archives: Vec::new(),
     };
     Ok(ErasureProgressResponse {
         index: if is_erasure { index } else { OperationIndex(0) },
@@ -143,8 +175,10 @@ fn erasure_state(
         blocked(&format!(
             "its replicator's file {file} is no part of the history, and may have the data: delete it"
         ))
-    } else if !status.retain_all {
-        blocked("its replicator runs without --retain-all: start it with that flag")
+    } else if status.held_schedule.is_some() {
+        blocked(
+            "its replicator has a cap, and seals nothing while a schedule is pending: start it without its --retain flags",
+        )
     } else if status.chunks_to_erase > 0 {
         pending(&format!(
             "its replicator has {} chunks left to rewrite",

@@ -1,21 +1,24 @@
 //! Serves the leader's lookups of the last operations of subjects, which it needs to decide conditions.
 
+use raftlog_application::ERASE_SUBJECT;
 use raftlog_history::committed::CommittedLog as _;
-use raftlog_history::subjects::{SubjectIndex, SubjectLookupError};
+use raftlog_history::subjects::SubjectLookupError;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::{LookUpSubjectsRequest, LookUpSubjectsResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use tonic::{Code, Status};
 
+use super::shared::ReplicatorGrpcState;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::ReplicatorCoreHandle;
 
 pub(super) async fn serve(
     request: LookUpSubjectsRequest,
-    handle: &ReplicatorCoreHandle,
-    index: &SubjectIndex,
+    shared: &ReplicatorGrpcState,
 ) -> Result<LookUpSubjectsResponse, Status> {
+    let handle = &shared.handle;
     if request.conditions.len() > LOOKED_UP_SUBJECTS_MAX {
         return Err(wire::invalid(&format!(
             "give at most {LOOKED_UP_SUBJECTS_MAX} conditions"
@@ -26,29 +29,52 @@ pub(super) async fn serve(
         return Err(status(Code::FailedPrecondition, reason::WRONG_CLUSTER, message));
     }
     let conditions = request.conditions.iter();
-    let subjects: Vec<_> = conditions
+    let mut subjects: Vec<_> = conditions
         .map(|it| (&*it.subject, OperationIndex(it.unchanged_since)))
         .collect();
-    match index.look_up(&subjects, OperationIndex(request.through)).await {
-        Ok(found) => Ok(LookUpSubjectsResponse {
-            last_indexes: found
-                .last_indexes
-                .iter()
-                .map(|last| last.unwrap_or_default().0)
-                .collect(),
-            first_index: found.first.0,
-            searched_through: found.through.0,
-            expired_through: cutoffs_of(&subjects, handle),
-        }),
-        Err(SubjectLookupError::TimedOut) => {
+    let asked = subjects.len();
+    let runs = subjects.iter().filter(|it| may_name_run(it));
+    if let Some(since) = runs.map(|(_, since)| *since).min() {
+        subjects.push((ERASE_SUBJECT, since));
+    }
+    let searching = shared
+        .subjects
+        .look_up(&subjects, OperationIndex(request.through));
+    let mut found = searching.await.map_err(|error| match error {
+        SubjectLookupError::TimedOut => {
             let message = format!(
                 "this replicator has not received and indexed the operations through {} yet: ask again later",
                 request.through
             );
-            Err(status(Code::Unavailable, reason::BACKPRESSURE, message))
+            status(Code::Unavailable, reason::BACKPRESSURE, message)
         }
-        Err(SubjectLookupError::Stopping) => Err(wire::stopping()),
+        SubjectLookupError::Stopping => wire::stopping(),
+    })?;
+    subjects.truncate(asked);
+    let erasure = found.last_indexes.get(asked).copied().flatten();
+    let mut last_indexes = Vec::with_capacity(asked);
+    for (condition, last) in subjects.iter().zip(&mut found.last_indexes) {
+        let (subject, since) = *condition;
+        if last.is_none()
+            && may_name_run(condition)
+            && erasure > Some(since)
+            && shared.reader.is_erased_run(subject, since).await?
+        {
+            *last = erasure;
+        }
+        last_indexes.push(last.unwrap_or_default().0);
     }
+    Ok(LookUpSubjectsResponse {
+        last_indexes,
+        first_index: found.first.0,
+        searched_through: found.through.0,
+        expired_through: cutoffs_of(&subjects, handle),
+    })
+}
+
+/// Whether a condition may be that of a handler which sets the next run. If its own run was erased, the last erasure counts as a change.
+fn may_name_run(&(subject, since): &(&str, OperationIndex)) -> bool {
+    subject.starts_with(SCHEDULE_PREFIX) && since > OperationIndex(0)
 }
 
 /// The cutoffs are read after the search, so that they cover every operation that it has passed over.

@@ -83,18 +83,18 @@ impl OutgoingReadMessage {
 
     /// Copies the next bytes. The operations must be in memory.
     fn take(&mut self, length: usize) -> Vec<u8> {
-        let operations = self.batch.iter().flat_map(|(batch, _)| batch.slices());
         let mut piece = Vec::with_capacity(length);
         let mut skipped = self.sent;
-        for part in [&self.prefix[..]]
-            .into_iter()
-            .chain(operations)
-            .chain([&self.fields[..]])
-        {
+        let mut copy = |part: &[u8]| {
             let rest = part.get(skipped..).unwrap_or_default();
             piece.extend_from_slice(&rest[..rest.len().min(length - piece.len())]);
             skipped = skipped.saturating_sub(part.len());
+        };
+        copy(&self.prefix);
+        if let Some((batch, _)) = &self.batch {
+            batch.for_each_slice(&mut copy);
         }
+        copy(&self.fields);
         self.sent += length;
         piece
     }

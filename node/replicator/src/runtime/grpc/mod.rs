@@ -19,5 +19,6 @@ mod schedule_outcomes;
 mod sending;
 pub(super) mod serve;
 pub(super) mod shared;
+mod volume_reports;
 pub(super) mod watchers;
 pub(super) mod wire;

@@ -37,7 +37,7 @@ use raftlog_history::reader::{
     ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor,
     ReadMemoryBudgetClass, SubjectReadLimit, SubjectReadRequest,
 };
-use raftlog_history::subjects::SubjectFilter;
+use raftlog_history::subjects::{SubjectFilter, SubjectFilterFingerprint};
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::listener::CallerConnection;
 use raftlog_net::streams::grpc::{PlaceholderStream, prefix, respond};
@@ -85,7 +85,7 @@ impl OperationLogService {
             reader,
             watchers,
             contact: LeaderContactMonitor::new(handle.clone()),
-            stopping: handle.stopping.clone(),
+            handle: handle.clone(),
         });
         Self { handle, spawner }
     }
@@ -154,7 +154,7 @@ impl OperationLogService {
     }
 
     /// `None` unless the watch is that of an archiver. A watch with a filter archives nothing, so a client that may read only some prefixes
-    /// has no say in the gate.
+    /// cannot appear as an archiver in the status.
     fn admit_archiver(
         &self,
         request: &Request<WatchRequest>,
@@ -261,6 +261,10 @@ impl OperationLog for OperationLogService {
             (token, 0) => Some(ParsedResumeToken::parse(token)?.without_hash()),
             _ => return Err(wire::invalid("give from_index or resume_token, not both")),
         };
+        if let Some(token) = token {
+            token.check_filter(filter.as_ref())?;
+        }
+        let fingerprint = filter.as_ref().map(SubjectFilterFingerprint::of);
         let mut from = token.map_or(OperationIndex(request.from_index.max(1)), |token| token.next());
         let since = since(request.since_micros);
         if let Some(time) = since {
@@ -298,6 +302,7 @@ impl OperationLog for OperationLogService {
             archiver,
             watch: Some(watchers.watch(peer, from)),
             token,
+            filter: fingerprint,
             is_unchecked,
             keep_alive: request.keep_alive,
             needs_message: cursor.has_filter() || since.is_some(),

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_executors::AwaitedExecutionResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
@@ -17,37 +16,39 @@ use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
     ConsumerAnswer, ConsumerCall, ControlExecutionRequest, ControlExecutionResponse, DeliverHistoryRequest,
-    DeliverHistoryResponse, Feed, HashOperationsRequest, HashOperationsResponse, HistoryAnswer,
-    ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse, PackedFeed,
-    ReadOwnHistoryRequest, ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults,
-    history_answer,
+    DeliverHistoryResponse, HashOperationsRequest, HashOperationsResponse, HistoryAnswer, ListParkedRequest,
+    ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse, PackedFeed, ReadOwnHistoryRequest,
+    ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults, history_answer,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::archivers::{self, ACCEPTS_ARCHIVER_CALLS};
+use raftlog_replicate_log::archivers;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{
-    AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
-    LateFiringsRequest, MemberCutoffsRequest, ScheduleOutcomesRequest,
+    AgedOperationsRequest, AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest,
+    ErasureRangeRequest, HistoryRpc, LateFiringsRequest, MemberCutoffsRequest, ScheduleOutcomesRequest,
 };
 use raftlog_replicate_log::relayed::{
-    AFFORDABLE_POOL_SIZE, BEFORE_START, GATED_FLAG, REJECTS_ERASURE, UNCHECKED,
+    AFFORDABLE_POOL_SIZE, BEFORE_START, REJECTS_ERASURE, STAYS_OPEN, UNCHECKED,
 };
+use raftlog_replicate_log::version::{VERSION_KEY, VersionMismatch};
 use raftlog_replicate_log::{
-    ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator,
-    NodeHandshake, ReplicatorProgress, ToReplicator,
+    COPIED_BYTES_MAX, CopiedOperations, FromReplicator, NodeHandshake, ReplicatorProgress, ToReplicator,
 };
+use raftlog_version::VERSION;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::core::NodeStreamRejection;
 use crate::runtime::grpc::archivers::ArchiverRegistry;
 use crate::runtime::grpc::reports::ReplicatorProgressStream;
 use crate::runtime::grpc::shared::ReplicatorGrpcState;
+use crate::runtime::grpc::volume_reports::VolumeUsageReports;
 use crate::runtime::grpc::{erasure, lookups, parked, relayed, schedule_outcomes, wire};
 use crate::runtime::handle::{
     InboundNodeMessage, OutboundNodeChannels, ReplicatorCoreHandle, ReplicatorCoreRequest,
@@ -85,13 +86,16 @@ impl ReplicatorService {
     async fn copy(&self, request: CopyOperationsRequest) -> Result<CopiedOperations, Status> {
         // Both are read first, so that they hold for the operations.
         let commit = *self.shared.handle.commit().borrow();
-        let audit = self.shared.handle.status().audit;
+        let own = self.shared.handle.status();
+        if own.retain_all && request.from <= own.before_first.index {
+            return Ok(CopiedOperations::refused(Some(own.before_first)));
+        }
         let operations =
             CommittedLog::fetch(&self.shared.handle, request.from, request.to, COPIED_BYTES_MAX).await?;
         let cutoffs = Arc::clone(&self.shared.handle.cutoffs().borrow());
         let operations = mask_expired(operations, &cutoffs);
         let mut copied = CopiedOperations::with_cutoffs(&operations, commit, &cutoffs);
-        copied.is_audited = audit == ErasureAuditStatus::Passed;
+        copied.is_audited = own.audit == ErasureAuditStatus::Passed;
         Ok(copied)
     }
 
@@ -104,6 +108,25 @@ impl ReplicatorService {
         }
     }
 
+    /// Rejects a node of another version, before any of its messages is read.
+    async fn check_version(&self, metadata: &MetadataMap) -> Result<(), Status> {
+        let stated = metadata
+            .get(VERSION_KEY)
+            .map(AsciiMetadataValue::as_encoded_bytes);
+        let Err(mismatch) = VersionMismatch::check_node(VERSION, stated) else {
+            return Ok(());
+        };
+        let mut rejection = wire::rejected(&NodeStreamRejection::OtherVersion(mismatch.clone()));
+        state_version(rejection.metadata_mut());
+        // Without a core there is no readiness to change.
+        let _ = self
+            .shared
+            .handle
+            .request(ReplicatorCoreRequest::OtherVersion(mismatch))
+            .await;
+        Err(rejection)
+    }
+
     fn check_node<T>(&self, request: &Request<T>, member: u64) -> Result<(), Status> {
         relayed::check_node(
             &self.shared.handle,
@@ -112,6 +135,10 @@ impl ReplicatorService {
             request.metadata().contains_key(UNCHECKED),
         )
     }
+}
+
+fn state_version(metadata: &mut MetadataMap) {
+    metadata.insert(VERSION_KEY, AsciiMetadataValue::from_static(VERSION));
 }
 
 fn history_response<R: HistoryRpc>(response: R::Response) -> HistoryAnswer {
@@ -128,6 +155,7 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<Streaming<ReplicateLogRequest>>,
     ) -> Result<Response<Self::ReplicateLogStream>, Status> {
+        self.check_version(request.metadata()).await?;
         let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
             let message =
                 format!("too many streams: {STREAMS_MAX} are open, and a replicator serves one node");
@@ -150,8 +178,6 @@ impl Replicator for ReplicatorService {
             chunks,
             results,
             wanted_results: AwaitedExecutionResults::default(),
-            knows_executors: false,
-            knows_leaders: false,
             rejects_erasure: request.metadata().contains_key(REJECTS_ERASURE),
             query_responses,
             done: CancellationToken::new(),
@@ -159,7 +185,8 @@ impl Replicator for ReplicatorService {
         tokio::spawn(listen(
             self.shared.handle.clone(),
             self.shared.watchers.archivers.clone(),
-            request,
+            VolumeUsageReports::new(&self.shared),
+            request.into_inner(),
             to_node,
             permit,
         ));
@@ -190,15 +217,13 @@ impl Replicator for ReplicatorService {
                 .merge(query_responses)
                 .merge(chunks),
         ));
-        response.metadata_mut().insert(ACCEPTS_PACKED_FEED, 1.into());
+        state_version(response.metadata_mut());
         let pool_size = self.shared.consumers.pool_size.affordable;
         response
             .metadata_mut()
             .insert(AFFORDABLE_POOL_SIZE, pool_size.into());
-        if let Some(flag) = self.shared.gated_flag {
-            response
-                .metadata_mut()
-                .append(GATED_FLAG, AsciiMetadataValue::from_static(flag));
+        if self.shared.guard.stays_open() {
+            response.metadata_mut().insert(STAYS_OPEN, 1.into());
         }
         Ok(response)
     }
@@ -220,9 +245,10 @@ impl Replicator for ReplicatorService {
         if call.commit_index > COMMIT_INDEX_MAX {
             return Err(wire::invalid("the commit index is too high"));
         }
-        if let Some(size) = call.affordable_pool_size {
-            self.shared.consumers.pool_size.members_afford(size);
-        }
+        self.shared
+            .consumers
+            .pool_size
+            .members_afford(call.affordable_pool_size);
         let caller = call.caller.unwrap_or_default();
         let commit = OperationIndex(call.commit_index);
         match self
@@ -284,6 +310,10 @@ impl Replicator for ReplicatorService {
                 let found = erasure::late_firings(request, &self.shared).await?;
                 Some(history_response::<LateFiringsRequest>(found))
             }
+            AnyHistoryRequest::AgedOperations(request) => {
+                let found = erasure::aged_operations(&request, &self.shared).await?;
+                Some(history_response::<AgedOperationsRequest>(found))
+            }
             AnyHistoryRequest::ErasureProgress(request) => {
                 let progress = erasure::progress(request, &self.shared).await?;
                 Some(history_response::<ErasureProgressRequest>(progress))
@@ -322,7 +352,7 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<LookUpSubjectsRequest>,
     ) -> Result<Response<LookUpSubjectsResponse>, Status> {
-        let answer = lookups::serve(request.into_inner(), &self.shared.handle, &self.shared.subjects).await;
+        let answer = lookups::serve(request.into_inner(), &self.shared).await;
         answer.map(Response::new)
     }
 
@@ -348,12 +378,6 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<HashOperationsRequest>,
     ) -> Result<Response<HashOperationsResponse>, Status> {
-        let hashed_part: fn(&EncodedSubjectAndHeaders) -> EncodedSubjectAndHeaders =
-            if request.metadata().contains_key(ACCEPTS_UNTRACED_HASHES) {
-                EncodedSubjectAndHeaders::untraced
-            } else {
-                EncodedSubjectAndHeaders::clone
-            };
         let HashOperationsRequest { cluster_id, indexes } = request.into_inner();
         if indexes.len() > HASHED_OPERATIONS_MAX {
             return Err(wire::invalid(&format!(
@@ -363,11 +387,7 @@ impl Replicator for ReplicatorService {
         let mut hashes = HashMap::new();
         let is_own = self.shared.handle.cluster().borrow().map(ClusterId::get) == Some(cluster_id);
         for index in indexes.into_iter().filter(|_| is_own) {
-            let hash = self
-                .shared
-                .handle
-                .content_hash(OperationIndex(index), hashed_part)
-                .await;
+            let hash = self.shared.handle.content_hash(OperationIndex(index)).await;
             hashes.extend(hash.map_err(|_| wire::stopping())?.map(|hash| (index, hash)));
         }
         Ok(Response::new(HashOperationsResponse { hashes }))
@@ -378,12 +398,11 @@ impl Replicator for ReplicatorService {
 async fn listen(
     handle: ReplicatorCoreHandle,
     registry: ArchiverRegistry,
-    request: Request<Streaming<ReplicateLogRequest>>,
-    mut to_node: OutboundNodeChannels,
+    mut volume: VolumeUsageReports,
+    mut incoming: Streaming<ReplicateLogRequest>,
+    to_node: OutboundNodeChannels,
     _permit: OwnedSemaphorePermit,
 ) {
-    let accepts_calls = request.metadata().contains_key(ACCEPTS_ARCHIVER_CALLS);
-    let mut incoming = request.into_inner();
     let done = to_node.done.clone();
     let end = to_node.messages.clone();
     let hello = match timeout(HELLO_MAX, receive_hello(&mut incoming)).await {
@@ -391,10 +410,7 @@ async fn listen(
         Ok(Err(rejected)) => return drop(end.try_send(Err(rejected))),
         Err(_) => return drop(end.try_send(Err(wire::invalid("no hello came in time")))),
     };
-    let cluster = hello.cluster_id;
     let stream = handle.next_stream();
-    to_node.knows_executors = hello.supports_executors();
-    to_node.knows_leaders = hello.sends_leadership();
     let open = ReplicatorCoreRequest::Open {
         stream,
         hello,
@@ -410,10 +426,16 @@ async fn listen(
         let message = tokio::select! {
             message = incoming.next() => message,
             // The core needs the other half of the queue.
-            Ok(()) = calls.changed(), if accepts_calls && is_paired && end.capacity() > MESSAGES_MAX / 2 => {
-                if let Some(call) = &*calls.borrow_and_update() {
+            Ok(()) = calls.changed(), if is_paired && end.capacity() > MESSAGES_MAX / 2 => {
+                for call in calls.borrow_and_update().iter() {
                     let message = Some(ResponseMessage::ArchiverCall(archivers::encode(clock::now(), call)));
                     let _ = end.try_send(Ok(ReplicateLogResponse { message }));
+                }
+                continue;
+            }
+            () = volume.tick(), if is_paired => {
+                if end.capacity() > MESSAGES_MAX / 2 && let Some(usage) = volume.changed() {
+                    let _ = end.try_send(Ok(ReplicateLogResponse { message: Some(ResponseMessage::Volume(usage)) }));
                 }
                 continue;
             }
@@ -421,9 +443,7 @@ async fn listen(
         };
         // A broken connection gets no response.
         let Some(Ok(message)) = message else { break };
-        if let Some(Message::Feed(Feed { traces, .. }) | Message::PackedFeed(PackedFeed { traces, .. })) =
-            &message.message
-        {
+        if let Some(Message::PackedFeed(PackedFeed { traces, .. })) = &message.message {
             raftlog_trace::operations::receive(traces);
         }
         let message = match ToReplicator::decode(message) {
@@ -435,10 +455,6 @@ async fn listen(
             }
         };
         is_paired = true;
-        if matches!(message, ToReplicator::RejectOldArchivers) {
-            registry.reject_old_archivers(cluster);
-            continue;
-        }
         let taken = tokio::select! {
             taken = handle.forward(InboundNodeMessage { stream, message }) => taken,
             () = done.cancelled() => return,

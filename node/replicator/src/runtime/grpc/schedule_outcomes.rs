@@ -1,17 +1,24 @@
-//! Derives the response to a setting or a cancellation from the committed log, so that a duplicate gets the same under any leader.
+//! Derives the response to a setting or a cancellation from the committed log, so that a duplicate gets the same under any leader. If
+//! expiry or an erasure may have changed what the log says, the response tells that.
 
-use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{OperationReader, ReadMemoryBudgetClass};
-use raftlog_history::subjects::SubjectFilter;
+use raftlog_history::committed::{CommittedLog as _, LogReadError};
 use raftlog_proto::v1::ScheduleOperationOutcome;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::history_requests::ScheduleOutcomesRequest;
 use raftlog_replicate_log::schedule::{ScheduleRecord, ScheduleSetting};
 use tonic::Status;
 
 use super::erasure::await_commit;
 use super::shared::ReplicatorGrpcState;
+
+/// The outcome of an operation that is gone.
+const FORGOTTEN: ScheduleOperationOutcome = ScheduleOperationOutcome {
+    due_time_micros: 0,
+    cancelled: false,
+    may_have_changed: true,
+};
 
 /// The node limits the time.
 pub(super) async fn serve(
@@ -21,9 +28,9 @@ pub(super) async fn serve(
     let mut outcomes = Vec::with_capacity(request.indexes.len());
     for index in request.indexes {
         await_commit(index, shared).await?;
-        match outcome_of(OperationIndex(index), &shared.reader).await {
+        match outcome_of(OperationIndex(index), shared).await {
             // A setting that was dropped cannot fire.
-            Err(LogReadError::Dropped { .. }) => outcomes.push(ScheduleOperationOutcome::default()),
+            Err(LogReadError::Dropped { .. }) => outcomes.push(FORGOTTEN),
             outcome => outcomes.push(outcome?),
         }
     }
@@ -32,35 +39,48 @@ pub(super) async fn serve(
 
 async fn outcome_of(
     index: OperationIndex,
-    reader: &OperationReader,
+    shared: &ReplicatorGrpcState,
 ) -> Result<ScheduleOperationOutcome, LogReadError> {
     let mut outcome = ScheduleOperationOutcome::default();
-    let Some(operation) = reader.look_up_kept(index).await? else {
-        return Ok(outcome);
+    let Some(operation) = shared.reader.look_up_kept(index).await? else {
+        return Ok(FORGOTTEN);
     };
     match (ScheduleRecord::of(&operation), &operation.attributes) {
         (Some(ScheduleRecord::Setting(setting)), Some(attributes)) => {
             outcome.due_time_micros = setting.due_time(attributes.time).0;
         }
         (Some(ScheduleRecord::Cancelled), _) => {
-            outcome.cancelled = follows_setting(&operation, reader).await?;
+            let previous = shared
+                .reader
+                .previous_in_subject(operation.subject(), index)
+                .await?;
+            outcome.cancelled = previous.as_ref().and_then(ScheduleSetting::of).is_some();
+            outcome.may_have_changed = match previous {
+                Some(previous) => previous.is_erased && has_erasure_after(index, shared),
+                None => has_cutoff_moved_after(&operation, shared).await?,
+            };
         }
-        _ => {}
+        _ => return Ok(FORGOTTEN),
     }
     Ok(outcome)
 }
 
-/// Whether the previous operation with the marker's subject is a setting.
-async fn follows_setting(marker: &LogOperation, reader: &OperationReader) -> Result<bool, LogReadError> {
-    let filter =
-        SubjectFilter::new(&[marker.subject().to_owned()], &[]).expect("the subject of a marker is valid");
-    let lane = ReadMemoryBudgetClass::Reserved;
-    let previous = reader
-        .start_of_last(OperationIndex(1), marker.index - 1, filter.as_ref(), 1, lane)
-        .await?;
-    if previous == marker.index {
+fn has_erasure_after(index: OperationIndex, shared: &ReplicatorGrpcState) -> bool {
+    *shared.handle.last_erasure().borrow() > index
+}
+
+async fn has_cutoff_moved_after(
+    marker: &LogOperation,
+    shared: &ReplicatorGrpcState,
+) -> Result<bool, LogReadError> {
+    let cutoff = shared.handle.cutoffs().borrow().of_subject(marker.subject());
+    if cutoff == OperationIndex(0) {
         return Ok(false);
     }
-    let operation = reader.look_up_kept(previous).await?;
-    Ok(operation.as_ref().and_then(ScheduleSetting::of).is_some())
+    let earlier = shared
+        .reader
+        .previous_in_subject(EXPIRE_SUBJECT, marker.index)
+        .await?;
+    let record = earlier.as_ref().and_then(LogOperation::expiry_record);
+    Ok(record.is_none_or(|record| record.cutoffs.of_subject(marker.subject()) < cutoff))
 }

@@ -11,12 +11,13 @@ use std::time::Duration;
 use prost::Message as _;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{OperationReader, ParsedResumeToken, ReadBatch, ReadCursor, ReadCursorOutcome};
+use raftlog_history::subjects::SubjectFilterFingerprint;
 use raftlog_net::streams::grpc::{PlaceholderStream, respond};
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
@@ -24,6 +25,7 @@ use crate::runtime::grpc::archivers::ArchiverWatch;
 use crate::runtime::grpc::contact::{CONTACT_TIMEOUT, LeaderContactMonitor};
 use crate::runtime::grpc::message::OutgoingReadMessage;
 use crate::runtime::grpc::watchers::{WatchRegistration, WatcherRegistry};
+use crate::runtime::handle::ReplicatorCoreHandle;
 
 /// On request, a watch sends a message without operations after this time without any message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,7 +37,7 @@ pub(super) struct ReadStreamSpawner {
     pub(super) reader: Arc<OperationReader>,
     pub(super) watchers: WatcherRegistry,
     pub(super) contact: LeaderContactMonitor,
-    pub(super) stopping: CancellationToken,
+    pub(super) handle: ReplicatorCoreHandle,
 }
 
 /// The options of a watch or read, apart from the operations that its cursor selects.
@@ -48,13 +50,15 @@ pub(super) struct ReadStreamOptions {
     pub(super) archiver: Option<Box<ArchiverWatch>>,
     /// The token that continues after the operations that were sent, once it is known.
     pub(super) token: Option<ParsedResumeToken>,
+    /// The filter of a watch.
+    pub(super) filter: Option<SubjectFilterFingerprint>,
     /// The operation of the client's token is not known to be in this log yet.
     pub(super) is_unchecked: bool,
     /// The watch gets no operation until a leader has confirmed that this replicator has all erasures.
     pub(super) awaits_leader: bool,
     /// The watch pauses while this replicator may lack a later cutoff of its filter.
     pub(super) needs_recent_cutoffs: bool,
-    /// The call gets a message whenever it has been idle for some time.
+    /// The call gets a message whenever it has been idle for some time, or its filter has passed over operations.
     pub(super) keep_alive: bool,
     /// The call gets at least one message, which shows the client that its filter, time, `limit` or `last` was not ignored.
     pub(super) needs_message: bool,
@@ -79,6 +83,12 @@ struct ReadStreamTask {
     confirmed_at: Instant,
     /// When that message, or else the call, began.
     sent_at: Instant,
+    /// The `searched_through` of that message.
+    reported: OperationIndex,
+    /// The filter has passed over later operations, and the client is to learn of that now.
+    has_progress: bool,
+    /// The earliest time for the next such report.
+    progress_due: Instant,
 }
 
 impl ReadStreamSpawner {
@@ -101,6 +111,9 @@ impl ReadStreamSpawner {
             began: Instant::now(),
             confirmed_at: Instant::now(),
             sent_at: Instant::now(),
+            reported: OperationIndex(0),
+            has_progress: false,
+            progress_due: Instant::now(),
         };
         slot.spawn(sending.run());
         respond(tokio_stream::empty(), Body::new(body))
@@ -116,14 +129,14 @@ impl ReadStreamTask {
         let mut ended = tokio::select! {
             ended = self.send_all() => ended,
             () = &mut closed => return,
-            () = sender.stopping.cancelled() => Err(LogReadError::Stopping.into()),
+            () = sender.handle.stopping.cancelled() => Err(LogReadError::Stopping.into()),
         };
         self.options.watch = None;
         if let Err(status) = &ended {
             sender.watchers.ended(status);
         }
         // The last message may be unfinished, so its rest is sent first. If its operations can no longer be read, the status follows a part
-        // of the message.
+        // of the message. A client may then see `INTERNAL`, and learns the cause when it calls again.
         if let Some(message) = &mut self.message {
             tokio::select! {
                 sent = message.send(&mut self.outlet, &self.cursor, sender.reader.copies()) => {
@@ -172,25 +185,39 @@ impl ReadStreamTask {
                 ReadCursorOutcome::Found(batch) => self.send(Some(batch)).await?,
                 _ if self.is_due(&step) => self.send(None).await?,
                 ReadCursorOutcome::NoMatch => {}
-                ReadCursorOutcome::Idle => {
-                    let committed_at = self.cursor.committed_at();
-                    let idle = self.idle(committed_at);
-                    tokio::select! {
-                        biased;
-                        woken = self.cursor.woken() => woken?,
-                        idle = idle => {
-                            // Operations that do not match prove contact too, but do not wake the watch.
-                            if self.cursor.committed_at() == committed_at {
-                                idle?;
-                            }
-                        }
-                    }
-                }
+                ReadCursorOutcome::Idle => self.await_news().await?,
             }
             if self.cursor.is_done() {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits at the end of the log for a match, or until a message without operations is due.
+    async fn await_news(&mut self) -> Result<(), Status> {
+        let committed_at = self.cursor.committed_at();
+        let idle = self.idle(committed_at);
+        let passed = async {
+            sleep_until(self.progress_due).await;
+            let mut indexed = self.spawner.reader.index().indexed();
+            indexed.wait_for(|last| *last > self.reported).await.is_ok()
+        };
+        let reports_progress = self.options.keep_alive && self.cursor.has_filter();
+        tokio::select! {
+            biased;
+            woken = self.cursor.woken() => woken?,
+            true = passed, if reports_progress => {
+                self.has_progress = true;
+                self.progress_due = Instant::now() + self.spawner.watchers.progress_interval();
+            }
+            idle = idle => {
+                // Operations that do not match prove contact too, but do not wake the cursor.
+                if self.cursor.committed_at() == committed_at {
+                    idle?;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn await_leader(&mut self) -> Result<(), Status> {
@@ -256,6 +283,7 @@ impl ReadStreamTask {
             let begins = is_first && matches!(step, ReadCursorOutcome::Idle);
             begins && (self.options.needs_message || self.options.keep_alive)
                 || self.options.keep_alive && silence >= KEEP_ALIVE_INTERVAL
+                || self.has_progress
         } else {
             // The last message says how far the search has reached.
             let needs_message = self.options.needs_message || self.cursor.expired_through().0 > 0;
@@ -282,7 +310,10 @@ impl ReadStreamTask {
 
     /// Sends a message, and waits until the connection has written it. No operation is kept for a client that does not read.
     async fn send(&mut self, batch: Option<ReadBatch>) -> Result<(), Status> {
-        let fields = self.fields(batch.as_ref()).await;
+        let token_filter = self.token_filter();
+        let batch = batch.map(|batch| batch.with_token_filter(token_filter));
+        self.has_progress = false;
+        let fields = self.fields(batch.as_ref(), token_filter).await;
         let message = self.message.insert(OutgoingReadMessage::new(batch, fields));
         self.sent_at = Instant::now();
         let sending = async {
@@ -307,10 +338,27 @@ impl ReadStreamTask {
         Ok(())
     }
 
+    /// The filter that tokens name, once all members accept that. An earlier token proves it while the node has yet to tell the level.
+    fn token_filter(&self) -> Option<SubjectFilterFingerprint> {
+        self.options.filter.filter(|_| {
+            self.options.token.is_some_and(|token| token.filter.is_some())
+                || self.spawner.handle.feature_level() >= Some(FeatureLevel::FILTERED_TOKENS)
+        })
+    }
+
     /// The encoded fields that follow the operations.
-    async fn fields(&mut self, batch: Option<&ReadBatch>) -> Vec<u8> {
+    async fn fields(
+        &mut self,
+        batch: Option<&ReadBatch>,
+        token_filter: Option<SubjectFilterFingerprint>,
+    ) -> Vec<u8> {
         let commit_index = self.cursor.commit().0;
-        let searched_through = Some(self.cursor.next().saturating_sub(1).0.min(commit_index));
+        self.reported = self
+            .cursor
+            .next()
+            .saturating_sub(1)
+            .min(OperationIndex(commit_index));
+        let searched_through = Some(self.reported.0);
         let since_index = self.options.since_index.unwrap_or_default().0;
         let expiry = self.cursor.reported_expiry();
         if self.options.watch.is_none() {
@@ -325,6 +373,9 @@ impl ReadStreamTask {
             return fields.encode_to_vec();
         }
         self.options.token = self.cursor.token(self.options.token).await;
+        if let Some(token) = &mut self.options.token {
+            token.filter = token_filter;
+        }
         let mut cutoffs = HashMap::new();
         if batch.is_some_and(|batch| batch.span.has_holes) {
             let current = self.spawner.reader.cutoffs();

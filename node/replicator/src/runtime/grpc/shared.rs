@@ -8,6 +8,7 @@ use raftlog_executors::ApplyResultHashCache;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::SubjectIndex;
 use raftlog_net::listener::ConnectionLimiter;
+use raftlog_process::volume::VolumeMonitor;
 
 use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::watchers::WatcherRegistry;
@@ -24,6 +25,5 @@ pub(in crate::runtime) struct ReplicatorGrpcState {
     pub(in crate::runtime) connections: ConnectionLimiter,
     pub(in crate::runtime) guard: AccessGuard,
     pub(in crate::runtime) data_dir: PathBuf,
-    /// A flag that is set, and needs feature level 6.
-    pub(in crate::runtime) gated_flag: Option<&'static str>,
+    pub(in crate::runtime) volume: VolumeMonitor,
 }

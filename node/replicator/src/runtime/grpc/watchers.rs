@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_net::streams::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
+use raftlog_net::streams::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind, progress_interval};
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::reason;
 use raftlog_raft::ids::OperationIndex;
@@ -121,6 +122,11 @@ impl WatcherRegistry {
     /// Whether a client follows the log. Archivers do not count, as they have slots of their own.
     pub(super) fn is_watched(&self) -> bool {
         self.slots.is_watched()
+    }
+
+    /// See [`progress_interval`].
+    pub(super) fn progress_interval(&self) -> Duration {
+        progress_interval(self.metrics.connected.get())
     }
 
     /// Takes a slot for a call on the connection from `peer`, if any is free.

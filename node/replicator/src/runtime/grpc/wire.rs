@@ -9,7 +9,7 @@ use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
 use raftlog_replicate_log::MalformedReplicationMessage;
-use raftlog_replicate_log::relayed::{GATED_FEATURE, OUTSIDE_PREFIXES};
+use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
 
@@ -56,11 +56,13 @@ pub(in crate::runtime) fn rejected(rejection: &NodeStreamRejection) -> tonic::St
         NodeStreamRejection::WrongCluster { .. } | NodeStreamRejection::DivergedHistory { .. } => {
             (Code::FailedPrecondition, reason::WRONG_CLUSTER)
         }
-        NodeStreamRejection::WrongNode { .. } => (Code::FailedPrecondition, reason::WRONG_MEMBER),
-        NodeStreamRejection::Protocol { .. } => (Code::InvalidArgument, reason::INVALID_REQUEST),
-        NodeStreamRejection::NeedsState { .. } | NodeStreamRejection::NotRestored { .. } => {
-            (Code::Aborted, reason::NO_SNAPSHOT)
+        NodeStreamRejection::WrongNode { .. } | NodeStreamRejection::OtherVersion(_) => {
+            (Code::FailedPrecondition, reason::WRONG_MEMBER)
         }
+        NodeStreamRejection::Protocol { .. } => (Code::InvalidArgument, reason::INVALID_REQUEST),
+        NodeStreamRejection::NeedsState { .. }
+        | NodeStreamRejection::NeedsSnapshot { .. }
+        | NodeStreamRejection::NotRestored { .. } => (Code::Aborted, reason::NO_SNAPSHOT),
         NodeStreamRejection::Replaced { .. } => (Code::Aborted, reason::REPLACED),
         NodeStreamRejection::Stopping => return stopping(),
     };
@@ -73,7 +75,7 @@ pub(in crate::runtime) fn consumer_rejected(
 ) -> tonic::Status {
     use raftlog_consumers::ConsumerRejection;
     let code = match rejection {
-        ConsumerRejection::Invalid(_) => Code::InvalidArgument,
+        ConsumerRejection::Invalid(_) | ConsumerRejection::NothingToRedeliver(_) => Code::InvalidArgument,
         ConsumerRejection::Forbidden(_) => Code::PermissionDenied,
         ConsumerRejection::OutsidePrefixes(outside) => {
             let mut rejected = status(Code::PermissionDenied, rejection.reason(), rejection.to_string());
@@ -81,23 +83,12 @@ pub(in crate::runtime) fn consumer_rejected(
             rejected.metadata_mut().insert_bin(OUTSIDE_PREFIXES, lines);
             return rejected;
         }
-        ConsumerRejection::GateClosed(feature) => {
-            let mut rejected = status(
-                Code::FailedPrecondition,
-                rejection.reason(),
-                rejection.to_string(),
-            );
-            let feature = BinaryMetadataValue::from_bytes(feature.as_bytes());
-            rejected.metadata_mut().insert_bin(GATED_FEATURE, feature);
-            return rejected;
-        }
         ConsumerRejection::NoSuchConsumer(_) => Code::NotFound,
         ConsumerRejection::OrderMismatch(_)
         | ConsumerRejection::FilterMismatch(_)
         | ConsumerRejection::TooManyConsumers(..)
         | ConsumerRejection::LongerDelay(_)
-        | ConsumerRejection::TooManyQueues(_)
-        | ConsumerRejection::FeatureUnavailable(_) => Code::FailedPrecondition,
+        | ConsumerRejection::TooManyQueues(_) => Code::FailedPrecondition,
         ConsumerRejection::Busy(_) => Code::ResourceExhausted,
         ConsumerRejection::OutOfRange { first, .. } | ConsumerRejection::NotRetained(first) => {
             return no_longer_held(first.0, rejection.to_string());

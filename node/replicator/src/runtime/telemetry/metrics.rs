@@ -68,23 +68,26 @@ raftlog_metrics::declare! {
         history_room_bytes: Gauge = "raft_replicator_history_room_bytes",
         /// 1 while the log is shorter than the limits allow, because the disk has no room for more
         history_cut_short: Gauge = "raft_replicator_history_cut_short",
-        /// 1 with `--retain-all`
+        /// 1 if the replicator drops nothing, 0 with a cap
         retain_all: Gauge = "raftlog_replicator_retain_all",
-        /// With `--retain-all`: bytes of chunks and segments that the running scrub has yet to check
+        /// Bytes of chunks and segments that the running scrub has yet to check
         unverified_bytes: Gauge = "raftlog_replicator_log_unverified_bytes",
-        /// With `--retain-all`: Unix time at which the last scrub has finished; 0 until the first after a start
+        /// Unix time at which the last scrub has finished; 0 until the first after a start
         scrubbed_at: Gauge = "raftlog_replicator_scrub_timestamp_seconds",
         /// 1 while chunks may have data that were erased before, as after a file was put back from a backup
         erasure_audit: Gauge = "raftlog_replicator_erasure_audit_pending",
         /// Bytes by which expiry has shrunk the chunks of this data directory
         expiry_freed_bytes: Counter = "raftlog_replicator_expiry_freed_bytes",
+        /// Operations that the second age of `--expire` has taken before a consumer had finished them, once for each such consumer. Every
+        /// member counts them
+        pub(in crate::runtime) expired_unfinished: Counter = "raftlog_replicator_expired_unfinished_operations",
         /// Chunks that a cutoff has passed, and that wait to be rewritten
         expiry_pending_chunks: Gauge = "raftlog_replicator_expiry_pending_chunks",
         /// Size of the chunks, which hold the sealed history
         chunk_bytes: Gauge = "raftlog_replicator_chunk_bytes",
-        /// With `--retain-all`: last operation index in a chunk
+        /// Without a cap: last operation index in a chunk
         sealed: Gauge = "raftlog_replicator_sealed_index",
-        /// With `--retain-all`: 1 while a chunk is known to be damaged or missing
+        /// Without a cap: 1 while a chunk is known to be damaged or missing
         chunk_damaged: Gauge = "raftlog_replicator_chunk_damaged",
         /// Size of the volume with the data directory
         disk_bytes: Gauge = "raft_replicator_disk_bytes",

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::AccessGuard;
-use raftlog_access::status::{hide_hashes, hide_in_executor};
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
@@ -91,7 +90,7 @@ struct HistoryRetentionStatusJson {
     room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
     cut_short: bool,
-    /// `--retain-all`.
+    /// Nothing is dropped.
     retain_all: bool,
     /// The part of the log that the start has skipped, and that is not checked yet.
     unverified_bytes: u64,
@@ -125,9 +124,8 @@ impl ReplicatorProbe {
     /// The status of the executor, as far as everyone may see it.
     fn executor(&self) -> ExecutorStatus {
         let mut status = self.executor.borrow().clone();
-        if self.guard.hides_operations_from(None) {
-            hide_in_executor(&mut status);
-        }
+        let redaction = self.guard.redaction_for_status_port();
+        redaction.apply_to_executor(&mut status);
         status
     }
 }
@@ -196,9 +194,8 @@ impl HealthProbe for ReplicatorProbe {
         if let Some(fields) = status.as_object_mut() {
             fields.insert("security".to_owned(), self.guard.to_json());
         }
-        if self.guard.hides_operations_from(None) {
-            hide_hashes(&mut status);
-        }
+        let redaction = self.guard.redaction_for_status_port();
+        redaction.apply_to_hashes(&mut status);
         status
     }
 

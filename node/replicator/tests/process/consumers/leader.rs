@@ -23,6 +23,7 @@ use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
 use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT};
 
 /// The responses of the other members about history.
+#[expect(clippy::large_enum_variant, reason = "a test has one")]
 pub(super) enum MockPeerHistory {
     Replicator(ReplicatorClient<Channel>),
     FixedOutcome(Option<Outcome>),
@@ -74,6 +75,7 @@ impl ConsumerLeaderFixture {
             self.control(Event::Load(part.clone())).await;
         }
         self.epoch += 1;
+        self.control(Event::LogTimeMicros(77)).await;
         self.control(Event::Begin(self.epoch)).await;
     }
 
@@ -153,7 +155,7 @@ impl ConsumerLeaderFixture {
             caller: Some(caller),
             commit_index: self.log.0.len() as u64,
             request: Some(request),
-            affordable_pool_size: None,
+            affordable_pool_size: u32::MAX,
         };
         let mut client = self.client.clone();
         async move { Ok(client.call_consumers(call).await?.into_inner().response.unwrap()) }

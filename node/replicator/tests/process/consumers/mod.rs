@@ -180,10 +180,10 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     );
 
     // The node learns of a worker, although nothing is committed.
-    let mut pulled = leases(leader.call(pull("all", 20_000)).await);
+    let pulled = leases(leader.call(pull("all", 20_000)).await);
     leader.until(|leader| leader.is_watched).await;
-    pulled.retain(|lease| lease.subject == "a");
-    leader.acknowledge("all", pulled).await;
+    let (done, running): (Vec<_>, Vec<_>) = pulled.into_iter().partition(|lease| lease.subject == "a");
+    leader.acknowledge("all", done).await;
     let waiting = tokio::spawn(leader.send(pull("all", 60_000)));
     leader.status("all", |it| it.waiting_pulls == 1).await;
     leader.control(Event::Handover(true)).await;
@@ -194,7 +194,7 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     );
     leader.until(|leader| leader.has_handed_over).await;
 
-    // Another stream ends the epoch, and the next continues from the table.
+    // Another stream ends the epoch, and the next continues from the table, which has the running leases.
     let (node, _) = MockNode::start(leader.program.clients, 4).await;
     let mut replaced = std::mem::replace(&mut leader.node, node);
     assert_eq!(
@@ -204,7 +204,12 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     assert!(!has_consumers(&leader.during(leader.scrape()).await));
     leader.begin().await;
     assert_eq!(leader.pending("all").await, 3);
-    assert_eq!(sorted(leader.consume("all", 3).await), [2, 3, 4]);
+    let leased = running.iter().flat_map(|lease| &lease.operations);
+    let mut indexes: Vec<_> = leased.map(|operation| operation.index).collect();
+    leader.acknowledge("all", running).await;
+    indexes.extend(leader.consume("all", 3 - indexes.len()).await);
+    assert_eq!(sorted(indexes), [2, 3, 4]);
+    assert_eq!(leader.pending("all").await, 0);
     let waiting = tokio::spawn(leader.send(pull("all", 60_000)));
     leader.status("all", |it| it.waiting_pulls == 1).await;
     leader.until(|leader| leader.is_watched).await;
@@ -252,7 +257,7 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
     member.commit(&["a", "b", "", "$own", "a"]).await;
     member.node.progress(|it| it.durable_executed_index == 5).await;
     let snapshot = member.node.take_snapshot(1).await;
-    let mut leader = ConsumerLeaderFixture::start(&[]).await;
+    let mut leader = ConsumerLeaderFixture::start(&["--retain-all=false"]).await;
     leader.node = MockNode::open(leader.program.clients, NODE_1).await;
     leader.node.position().await;
     leader

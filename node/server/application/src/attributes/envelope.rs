@@ -10,7 +10,7 @@ use crate::schedule::SCHEDULE_PREFIX;
 pub const SUBJECT_BYTES_MAX: usize = 256;
 /// Maximum number of headers of an operation. A webhook may get each of them twice, and many servers accept 100 HTTP headers.
 pub const HEADERS_MAX: usize = 32;
-/// Maximum number of headers below feature level 5. Versions without that level cannot decode more.
+/// Maximum number of headers in data from below feature level 5, and in an output of a state machine.
 pub const LEGACY_HEADERS_MAX: usize = 16;
 /// Maximum size of the names and values of an operation's headers, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 4 << 10;
@@ -22,9 +22,15 @@ const LENGTH_BYTES: usize = size_of::<u16>();
 const TEXTS_PER_HEADER: usize = 2;
 /// The size of a header's encoding without its texts.
 const HEADER_LENGTHS_BYTES: usize = TEXTS_PER_HEADER * LENGTH_BYTES;
+/// The encoded name `$id`, under which a [derived ID](EncodedSubjectAndHeaders::derived_id) is stored. No header can have that name.
+const DERIVED_ID_NAME: &[u8] = b"\x03\0$id";
+const DERIVED_ID_BYTES_MAX: usize = 64;
 /// The longest encoding of an [`EncodedSubjectAndHeaders`].
-pub const ENVELOPE_BYTES_MAX: usize =
-    LENGTH_BYTES + SUBJECT_BYTES_MAX + HEADER_LENGTHS_BYTES * HEADERS_MAX + HEADERS_BYTES_MAX;
+pub const ENVELOPE_BYTES_MAX: usize = LENGTH_BYTES
+    + SUBJECT_BYTES_MAX
+    + (DERIVED_ID_NAME.len() + LENGTH_BYTES + DERIVED_ID_BYTES_MAX)
+    + HEADER_LENGTHS_BYTES * HEADERS_MAX
+    + HEADERS_BYTES_MAX;
 
 /// Why a subject or headers are rejected. The texts leave out what the client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -44,6 +50,9 @@ pub enum InvalidSubjectOrHeaders {
     /// The names do not ascend.
     #[error("each header is given once, in the order of the names")]
     HeaderOrder,
+    /// A derived ID is too long, or has another character.
+    #[error("a derived ID has at most 64 of a-z, 0-9 and '-'")]
+    DerivedId,
 }
 
 /// Checks the length and the characters of a subject, or of a prefix of subjects.
@@ -64,7 +73,7 @@ fn has_control(text: &str) -> bool {
 
 /// A valid subject and valid headers in their canonical encoding, so that equal envelopes have equal bytes and hashes. Without either, it
 /// is empty. Otherwise it has the subject, and then name and value of each header in ascending order of the names. Each text follows its
-/// length (u16, little-endian).
+/// length (u16, little-endian). A derived ID is stored like a first header, but is none, and counts towards no limit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EncodedSubjectAndHeaders(Option<Bytes>);
 
@@ -105,6 +114,9 @@ impl EncodedSubjectAndHeaders {
             return Err(INVALID);
         }
         check_subject(subject).map_err(|_| INVALID)?;
+        if next_derived_id(&mut from).is_some_and(|id| !is_derived_id(id)) {
+            return Err(INVALID);
+        }
         check_headers(std::iter::from_fn(|| next_header(&mut from))).map_err(|_| INVALID)?;
         if from.is_empty() { Ok(()) } else { Err(INVALID) }
     }
@@ -138,18 +150,42 @@ impl EncodedSubjectAndHeaders {
 
     /// Names and values of the headers, in ascending order of the names.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
+        let mut from = encoded_headers(self.as_bytes());
+        std::iter::from_fn(move || next_header(&mut from))
+    }
+
+    /// The ID for deduplication of a fired schedule or an output. It comes from their cause, because a restored cluster appends them again
+    /// with another index and time. Only the cluster can set it.
+    pub fn derived_id(&self) -> Option<&str> {
         let mut from = self.as_bytes();
         next_bytes(&mut from);
-        std::iter::from_fn(move || next_header(&mut from))
+        str::from_utf8(next_derived_id(&mut from)?).ok()
+    }
+
+    /// The same subject and headers with this derived ID, or without any if it is empty.
+    pub fn with_derived_id(self, id: &str) -> Result<Self, InvalidSubjectOrHeaders> {
+        if id.is_empty() && self.derived_id().is_none() {
+            return Ok(self);
+        }
+        if id.is_empty() {
+            return Self::new(self.subject(), self.headers());
+        }
+        if !is_derived_id(id.as_bytes()) {
+            return Err(InvalidSubjectOrHeaders::DerivedId);
+        }
+        let added = DERIVED_ID_NAME.len() + LENGTH_BYTES + id.len();
+        let mut out = Vec::with_capacity(self.as_bytes().len() + added);
+        put_bytes(Self::subject_of(self.as_bytes()), &mut out);
+        out.extend_from_slice(DERIVED_ID_NAME);
+        put_bytes(id.as_bytes(), &mut out);
+        out.extend_from_slice(encoded_headers(self.as_bytes()));
+        Ok(Self(Some(out.into())))
     }
 
     /// Whether it has more headers than a cluster below feature level 5 can store.
     pub fn has_many_headers(&self) -> bool {
-        Self::has_many_headers_in(self.as_bytes())
-    }
-
-    pub(crate) fn has_many_headers_in(mut encoded: &[u8]) -> bool {
-        let names_and_values = std::iter::from_fn(|| next_bytes(&mut encoded)).skip(1);
+        let mut encoded = encoded_headers(self.as_bytes());
+        let names_and_values = std::iter::from_fn(|| next_bytes(&mut encoded));
         names_and_values.count() > TEXTS_PER_HEADER * LEGACY_HEADERS_MAX
     }
 
@@ -172,10 +208,10 @@ impl EncodedSubjectAndHeaders {
         Self::text_bytes_of(self.as_bytes())
     }
 
-    pub(crate) fn text_bytes_of(mut encoded: &[u8]) -> usize {
-        std::iter::from_fn(|| next_bytes(&mut encoded))
-            .map(<[u8]>::len)
-            .sum()
+    pub(crate) fn text_bytes_of(encoded: &[u8]) -> usize {
+        let mut headers = encoded_headers(encoded);
+        let texts = std::iter::from_fn(|| next_bytes(&mut headers));
+        Self::subject_of(encoded).len() + texts.map(<[u8]>::len).sum::<usize>()
     }
 
     /// Whether there is neither a subject nor a header.
@@ -207,11 +243,7 @@ fn check_headers<'a>(
         if count > HEADERS_MAX || bytes > HEADERS_BYTES_MAX {
             return Err(InvalidSubjectOrHeaders::HeadersSize);
         }
-        if name.is_empty()
-            || !name
-                .bytes()
-                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-        {
+        if !is_name(name.as_bytes()) {
             return Err(InvalidSubjectOrHeaders::HeaderName);
         }
         if has_control(value) {
@@ -223,6 +255,30 @@ fn check_headers<'a>(
         previous = name;
     }
     Ok((count, bytes))
+}
+
+fn is_name(text: &[u8]) -> bool {
+    let is_allowed = |byte: &u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    !text.is_empty() && text.iter().all(is_allowed)
+}
+
+fn is_derived_id(text: &[u8]) -> bool {
+    text.len() <= DERIVED_ID_BYTES_MAX && is_name(text)
+}
+
+/// The part of an encoding that follows the subject and the derived ID.
+fn encoded_headers(mut encoded: &[u8]) -> &[u8] {
+    next_bytes(&mut encoded);
+    next_derived_id(&mut encoded);
+    encoded
+}
+
+/// Leaves `from` as it is unless it begins with a whole derived ID.
+fn next_derived_id<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let mut rest = from.strip_prefix(DERIVED_ID_NAME)?;
+    let id = next_bytes(&mut rest)?;
+    *from = rest;
+    Some(id)
 }
 
 fn next_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -305,9 +361,29 @@ mod tests {
     }
 
     #[test]
+    fn derived_id_is_no_header_and_counts_towards_no_limit() {
+        let value = "v".repeat(4095);
+        for (subject, headers) in [("", &[][..]), ("a", &[("a", &*value)])] {
+            let plain = EncodedSubjectAndHeaders::new(subject, headers.iter().copied()).unwrap();
+            let encoded = plain.clone().with_derived_id("7-1-fired").unwrap().into_bytes();
+            let derived = EncodedSubjectAndHeaders::decode(encoded).unwrap();
+            assert_eq!(derived.derived_id(), Some("7-1-fired"));
+            assert!(derived.headers().eq(plain.headers()));
+            assert_eq!(
+                (derived.subject(), derived.text_bytes()),
+                (subject, plain.text_bytes())
+            );
+            assert_eq!(derived.with_derived_id(""), Ok(plain));
+        }
+        let forged = EncodedSubjectAndHeaders::new("a", [("$id", "7-1-fired")]);
+        assert_eq!(forged, Err(InvalidSubjectOrHeaders::HeaderName));
+    }
+
+    #[test]
     fn other_encodings_are_refused() {
         for bytes in [
-            &b"\0\0"[..],
+            &b"\x01\0a\x03\0$id\0\0"[..],
+            b"\0\0",
             b"\x02\0a",
             b"\x01\0\xff",
             b"\x01\0a\x01\0b",

@@ -29,7 +29,7 @@ pub struct SubmitterIdentity(Option<Bytes>);
 
 impl SubmitterIdentity {
     /// The submitter of the operations that a leader appends by itself.
-    pub(crate) fn member() -> Self {
+    pub fn member() -> Self {
         Self::new(Bytes::from_static(b"member")).expect("the identity is valid")
     }
 
@@ -158,9 +158,26 @@ pub fn attributes_hash(
     hash.max(1)
 }
 
-/// Whether a subject was probably meant as a prefix or a pattern: it ends with a separator, or has a wildcard of another system.
+const SEPARATORS: [char; 3] = ['/', '.', ':'];
+
+/// The text before the first wildcard of another system, if the subject has one.
+pub fn before_wildcard(subject: &str) -> Option<&str> {
+    let mut start = 0;
+    for part in subject.split(SEPARATORS) {
+        if part.ends_with('*') || matches!(part, ">" | "#") {
+            return subject.get(..start + part.find('*').unwrap_or(0));
+        }
+        start += part.len() + 1;
+    }
+    None
+}
+
+/// The prefix that a subject probably stands for, because it has a wildcard or ends with a separator.
+pub fn meant_prefix(subject: &str) -> Option<&str> {
+    before_wildcard(subject).or_else(|| subject.ends_with(SEPARATORS).then_some(subject))
+}
+
+/// Whether a condition on this subject deserves a warning. A final `/` does not, because the leader accepts it only for a subject in use.
 pub fn resembles_prefix(subject: &str) -> bool {
-    const SEPARATORS: [char; 3] = ['/', '.', ':'];
-    let is_wildcard = |part: &str| part.ends_with('*') || matches!(part, ">" | "#");
-    subject.ends_with(SEPARATORS) || subject.split(SEPARATORS).any(is_wildcard)
+    meant_prefix(subject).is_some() && !subject.ends_with('/')
 }

@@ -1,6 +1,7 @@
 //! The operations of a submission, as their client gave them.
 
 use bytes::{BufMut, Bytes};
+use raftlog_raft::feature::FeatureLevel;
 use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -135,21 +136,9 @@ impl SubmissionOperations {
         &self.body
     }
 
-    /// The data of a [plain](Self::is_plain) operation.
-    pub(crate) fn into_plain(self) -> Bytes {
-        assert!(self.is_plain(), "only a plain operation is its own encoding");
-        self.body
-    }
-
     /// Whether this is a single operation without subject and headers.
     pub fn is_plain(&self) -> bool {
         self.packed == 0
-    }
-
-    /// Whether any of them [has many headers](EncodedSubjectAndHeaders::has_many_headers).
-    pub(crate) fn has_many_headers(&self) -> bool {
-        self.parts()
-            .any(|(envelope, _)| EncodedSubjectAndHeaders::has_many_headers_in(envelope))
     }
 
     /// The same operations [without their trace contexts](EncodedSubjectAndHeaders::untraced); `None` if they have none.
@@ -163,6 +152,17 @@ impl SubmissionOperations {
         }
         let parts = self.iter().map(|(envelope, data)| (envelope.untraced(), data));
         Some(Self::new(&parts.collect::<Vec<_>>()).expect("fewer headers exceed no limit"))
+    }
+
+    /// The same operations as a log of that level can store them.
+    pub(crate) fn storable_at(&self, level: FeatureLevel) -> Self {
+        if level >= FeatureLevel::DERIVED_IDS {
+            return self.clone();
+        }
+        let without_id = |(envelope, data): (EncodedSubjectAndHeaders, Bytes)| {
+            (envelope.with_derived_id("").expect("no ID is valid"), data)
+        };
+        Self::new(&self.iter().map(without_id).collect::<Vec<_>>()).expect("IDs count towards no limit")
     }
 
     /// Whether they differ from `first` at most in their trace contexts.

@@ -11,4 +11,4 @@ mod tests;
 pub use cutoffs::{CUTOFFS_MAX, ExpiryCutoffs};
 pub use raftlog_expiry::*;
 pub use recent::RecentExpiryRecords;
-pub use record::{AnnouncedRule, ExpiryRecord};
+pub use record::{AnnouncedRule, ExpiryRecord, UnfinishedExpiry};

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::{ExpiryCutoffs, ExpiryRule, ExpiryRules};
 use crate::schedule::SCHEDULE_PREFIX;
 
+/// A record names this many consumers with unfinished operations at most, and sums up the others for each prefix.
+const NAMED_CONSUMERS_MAX: usize = 32;
+
 /// The whole state of expiry. The latest record replaces all earlier records.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ExpiryRecord {
@@ -13,6 +16,20 @@ pub struct ExpiryRecord {
     pub rules: Vec<AnnouncedRule>,
     /// A cutoff for every prefix that ever had one.
     pub cutoffs: ExpiryCutoffs,
+    /// What second ages take with this record alone. Every member warns of it, so that no failover loses the warning.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfinished: Vec<UnfinishedExpiry>,
+}
+
+/// Operations that the second age of a rule takes before a consumer has finished them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedExpiry {
+    /// The prefix whose cutoff has passed them.
+    pub prefix: String,
+    /// The consumer; `None` for all that the record has no room for.
+    pub consumer: Option<String>,
+    /// Their number.
+    pub operations: u64,
 }
 
 /// A rule in the log.
@@ -29,6 +46,12 @@ pub struct AnnouncedRule {
     /// The same for the operations of the prefix's schedules, if any have expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired_schedule_operations: Option<u64>,
+    /// How many of the expired operations a consumer had not finished, if any, counted once for each such consumer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished_operations: Option<u64>,
+    /// The same for the operations of the prefix's schedules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished_schedule_operations: Option<u64>,
 }
 
 impl From<ExpiryRule> for AnnouncedRule {
@@ -38,6 +61,8 @@ impl From<ExpiryRule> for AnnouncedRule {
             announced_micros: None,
             expired_operations: 0,
             expired_schedule_operations: None,
+            unfinished_operations: None,
+            unfinished_schedule_operations: None,
         }
     }
 }
@@ -72,14 +97,14 @@ impl ExpiryRecord {
                 announced_micros: earlier
                     .announced_micros
                     .filter(|_| rule.keeps_as_long_as(&earlier.rule)),
-                expired_operations: earlier.expired_operations,
-                expired_schedule_operations: earlier.expired_schedule_operations,
+                ..*earlier
             },
             None => rule.clone().into(),
         };
         Self {
             rules: rules.iter().map(announce).collect(),
             cutoffs: self.cutoffs.clone(),
+            unfinished: Vec::new(),
         }
     }
 
@@ -94,6 +119,31 @@ impl ExpiryRecord {
                 let earlier = announced.expired_schedule_operations.unwrap_or(0);
                 announced.expired_schedule_operations = Some(earlier.saturating_add(operations));
             }
+        }
+    }
+
+    /// Notes that a consumer has not finished this many of the operations that [expire](Self::expire) with this record.
+    pub fn note_unfinished(&mut self, prefix: &str, consumer: &str, operations: u64) {
+        let owners = prefix.as_bytes().strip_prefix(SCHEDULE_PREFIX);
+        for announced in &mut self.rules {
+            let total = if announced.rule.prefix() == prefix {
+                &mut announced.unfinished_operations
+            } else if owners == Some(announced.rule.prefix().as_bytes()) {
+                &mut announced.unfinished_schedule_operations
+            } else {
+                continue;
+            };
+            *total = Some(total.unwrap_or(0).saturating_add(operations));
+        }
+        let consumer = (self.unfinished.len() < NAMED_CONSUMERS_MAX).then(|| consumer.to_owned());
+        let mut noted = self.unfinished.iter_mut();
+        match noted.find(|it| it.prefix == prefix && it.consumer == consumer) {
+            Some(sum) => sum.operations = sum.operations.saturating_add(operations),
+            None => self.unfinished.push(UnfinishedExpiry {
+                prefix: prefix.to_owned(),
+                consumer,
+                operations,
+            }),
         }
     }
 

@@ -68,3 +68,20 @@ fn record_has_a_stable_encoding_and_no_cutoff_beyond_itself() {
     assert_eq!(ExpiryRecord::decode(OperationIndex(5), data), None);
     assert_eq!(ExpiryRecord::decode(OperationIndex(6), b"erased"), None);
 }
+
+#[test]
+fn a_record_names_a_limited_number_of_consumers_and_the_next_keeps_only_the_total() {
+    let rules = ExpiryRules::parse(&["jobs/=1d..2d"]).unwrap();
+    let mut record = ExpiryRecord::default().with_rules(&rules);
+    for number in 0..100 {
+        record.note_unfinished("jobs/", &format!("c{number}"), 2);
+    }
+    let (others, named) = record.unfinished.split_last().unwrap();
+    assert_eq!(
+        (named.len(), &others.consumer, others.operations),
+        (32, &None, 136)
+    );
+    let next = record.with_rules(&rules);
+    assert_eq!(next.unfinished, []);
+    assert_eq!(next.rules[0].unfinished_operations, Some(200));
+}

@@ -1,8 +1,7 @@
 //! Admission of proposals: the only path by which a client's proposal enters the log. The leader looks for a duplicate, checks the
-//! conditions and appends in one step, so that nothing can come between them. The feature level alone chooses the kind of the entry.
+//! conditions and appends in one step, so that nothing can come between them.
 
 use raftlog_planted::plant;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
@@ -11,13 +10,11 @@ use super::duplicates::RetryContentComparison;
 use super::waiting::PermanentProposalRejection;
 use super::{ProposalStreamState, RaftReplica};
 use crate::entry::{
-    CLIENT_ID_BYTES_MAX, ClientSessionSequence, OPERATION_BYTES_MAX, Payload, PlainOperation, Submission,
+    CLIENT_ID_BYTES_MAX, ClientSessionSequence, OPERATION_BYTES_MAX, Payload, Submission,
     SubmissionOperations,
 };
-use crate::feature_gate::FeatureGateBlocker;
 use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint, IdempotencyKeyRecord};
 use crate::proposal::{Proposal, ProposalBatch, ProposalRejection, ProposalStreamId};
-use crate::schedule::ScheduleUse;
 use crate::session::owner::{self, ForeignSessionError, OWNER_BYTES_MAX};
 use crate::session::{self, SessionSequenceStatus};
 
@@ -41,24 +38,11 @@ impl RaftReplica {
     /// Takes a client's request. Each proposal gets its response once its entry is committed, or it is rejected.
     pub fn submit(&mut self, now: MonotonicTime, request: ProposalBatch) {
         self.raft.expire(now);
-        let is_plain = !request.needs_attributes && request.proposals.iter().all(Proposal::is_plain);
-        if is_plain || !self.is_leader() {
+        if !self.is_leader() || request.proposals.iter().all(Proposal::is_plain) {
             self.decide(now, request, None);
-        } else if self.state().has_attributes() {
-            self.look_up_and_decide(now, request);
         } else {
-            let rejection = self.level_rejection(now, FeatureLevel::ATTRIBUTES);
-            for proposal in request.proposals {
-                self.reject(proposal.id, request.stream, rejection.clone());
-            }
+            self.look_up_and_decide(now, request);
         }
-    }
-
-    fn level_rejection(&self, now: MonotonicTime, needed: FeatureLevel) -> ProposalRejection {
-        let blocker = self
-            .feature_level_blocker(now)
-            .unwrap_or(FeatureLevelBlocker::Raising);
-        ProposalRejection::FeatureUnavailable(needed, blocker)
     }
 
     /// Forgets a stream that has ended, and rejects its proposals that were held back.
@@ -97,7 +81,7 @@ impl RaftReplica {
                 .and_then(|()| self.admit(now, time, &mut proposal, searched))
             {
                 Ok(ProposalAdmissionDecision::Append) => {
-                    let payload = self.payload(proposal, time);
+                    let payload = payload(proposal, time);
                     let at = self.raft.append(payload);
                     self.record_subjects(at);
                     self.respond_after_commit(id, at);
@@ -122,43 +106,6 @@ impl RaftReplica {
         if has_final_rejection {
             self.raft.report_confirmation();
         }
-    }
-
-    fn payload(&self, proposal: Proposal, time: UnixMicros) -> Payload {
-        let Proposal {
-            operations,
-            session,
-            key,
-            untraced_content,
-            submitter,
-            ..
-        } = proposal;
-        match operations {
-            None => Payload::SessionOpened,
-            Some(operations) if self.state().has_attributes() => Payload::Submission(Submission {
-                session,
-                key: key.map(|stamp| Box::new(self.stored_stamp(stamp, untraced_content))),
-                ..Submission::new(operations, submitter, time)
-            }),
-            Some(operations) => Payload::Operation(PlainOperation {
-                data: operations.into_plain(),
-                session,
-            }),
-        }
-    }
-
-    /// Below feature level 5, a version that hashes all headers may lead next, and has to recognize an identical retry.
-    fn stored_stamp(
-        &self,
-        mut stamp: IdempotencyKeyFingerprint,
-        untraced_content: Option<IdempotencyDigest>,
-    ) -> IdempotencyKeyFingerprint {
-        if let Some(content) = untraced_content
-            && self.state().feature_level >= FeatureLevel::UNTRACED_KEYS
-        {
-            stamp.content = content;
-        }
-        stamp
     }
 
     /// Rejects a proposal, and with it the rest of its stream.
@@ -217,19 +164,7 @@ impl RaftReplica {
                 "an operation has 1 byte to 1 MiB",
             ));
         }
-        // The level is committed, because a leader pauses while it raises the level.
-        if state.feature_level < FeatureLevel::MORE_HEADERS && operations.has_many_headers() {
-            return Err(self.level_rejection(now, FeatureLevel::MORE_HEADERS));
-        }
-        if proposal.schedule_use != ScheduleUse::None
-            && let Some(blocker) = self.feature_gate_blocker(now)
-        {
-            return Err(match blocker {
-                FeatureGateBlocker::Level => self.level_rejection(now, FeatureLevel::EXPIRY),
-                FeatureGateBlocker::OldArchiver { .. } => ProposalRejection::SchedulesGated(blocker),
-            });
-        }
-        plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)?, return Ok(ProposalAdmissionDecision::RejectPermanently(rejected)));
+        plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(proposal, searched)?, return Ok(ProposalAdmissionDecision::RejectPermanently(rejected)));
         if let Some(stamp) = &mut proposal.session
             && let Some(admission) = self.find_sequence(now, stamp, operations)?
         {
@@ -241,9 +176,9 @@ impl RaftReplica {
                     .state()
                     .key_use(stamp.key, time, self.application().clocks.slowest(now))
         {
-            return Ok(self.admit_used_key(used, stamp, proposal.untraced_content));
+            return Ok(Self::admit_used_key(used, stamp, proposal.untraced_content));
         }
-        if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)? {
+        if let Some(rejected) = self.check_conditions(proposal, searched)? {
             return Ok(ProposalAdmissionDecision::RejectPermanently(rejected));
         }
         let lacks_space_for_key = proposal.key.is_some() && !state.keys.has_space(time, state.keys_max());
@@ -257,14 +192,13 @@ impl RaftReplica {
 
     /// Decides about a proposal whose key is in use. The stored hash covers trace contexts if it is from below feature level 5.
     fn admit_used_key(
-        &self,
         used: IdempotencyKeyRecord,
         stamp: IdempotencyKeyFingerprint,
         untraced_content: Option<IdempotencyDigest>,
     ) -> ProposalAdmissionDecision {
         if used.stamp == stamp || untraced_content == Some(used.stamp.content) {
             ProposalAdmissionDecision::DuplicateKey(used)
-        } else if untraced_content.is_some() || self.state().feature_level < FeatureLevel::UNTRACED_KEYS {
+        } else if untraced_content.is_some() {
             ProposalAdmissionDecision::PossibleDuplicateKey(used)
         } else {
             ProposalAdmissionDecision::RejectPermanently(PermanentProposalRejection::key_reused(used.first))
@@ -351,4 +285,19 @@ impl RaftReplica {
             (owned, _) => owned,
         })
     }
+}
+
+fn payload(proposal: Proposal, time: UnixMicros) -> Payload {
+    let Some(operations) = proposal.operations else {
+        return Payload::SessionOpened;
+    };
+    let key = proposal.key.map(|stamp| IdempotencyKeyFingerprint {
+        content: proposal.untraced_content.unwrap_or(stamp.content),
+        ..stamp
+    });
+    Payload::Submission(Submission {
+        session: proposal.session,
+        key: key.map(Box::new),
+        ..Submission::new(operations, proposal.submitter, time)
+    })
 }

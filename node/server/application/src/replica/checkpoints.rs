@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_time::MonotonicTime;
 
@@ -18,7 +17,7 @@ impl RaftReplica {
         let term = self.executes_in()?;
         let is_settled = !self.log().state().has_uncommitted_checkpoint() && !self.has_uncommitted_expiry();
         plant!(EpochBeginsEarly, let is_settled = true);
-        (self.committed_feature_level() >= FeatureLevel::CONSUMERS && is_settled).then_some(term)
+        is_settled.then_some(term)
     }
 
     /// Appends changes that the table accepts, unless this leader has to wait. Returns whether it did. Checkpoints get no more space

@@ -8,17 +8,28 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
-use super::RaftReplica;
 use super::waiting::PermanentProposalRejection;
+use super::{ERASE_SUBJECT, RaftReplica};
+use crate::attributes::before_wildcard;
+use crate::entry::SubmissionOperations;
 use crate::proposal::{
-    AppendCondition, ProposalBatch, ProposalEffect, ProposalRejection, SubjectLookupId, SubjectLookupResponse,
+    AppendCondition, Proposal, ProposalBatch, ProposalEffect, ProposalRejection, SubjectLookupId,
+    SubjectLookupResponse,
 };
+use crate::schedule::SCHEDULE_PREFIX;
 use crate::subjects::SubjectLastIndexCache;
 
 /// Maximum number of requests that wait for a lookup. Clients retry further requests.
 const LOOKUPS_MAX: usize = 4_096;
 /// Maximum number of lookups for one request. Another is needed if the floor has passed the end of the search.
 const ATTEMPTS_MAX: u8 = 3;
+const LOOKUP_MISSING: ProposalRejection = ProposalRejection::NotAppended(
+    "the leader's replicator has not looked up the subject of a condition in time",
+);
+const GUARDS_NOTHING: ProposalRejection = ProposalRejection::InvalidOperation(
+    "the subject of a condition ends in '/' or has a wildcard, and has no events, so the condition guards nothing, as it applies to one \
+     subject and no prefix: let all writers that may conflict also append to one shared subject, and put the condition on that",
+);
 
 /// The part of a leader's state that decides conditions.
 #[derive(Debug, Default)]
@@ -62,6 +73,37 @@ impl CompletedSubjectLookup {
     fn cutoff_of(&self, subject: &String) -> Option<OperationIndex> {
         let at = self.subjects.binary_search(subject).ok()?;
         self.found.expired_through.get(at).copied()
+    }
+}
+
+/// The last erasure in the table, if it may have ended the schedule of a condition.
+fn later_erasure(condition: &AppendCondition, table: &SubjectLastIndexCache) -> Option<OperationIndex> {
+    let since = condition.unchanged_since;
+    if since == OperationIndex(0) || !condition.subject.as_bytes().starts_with(SCHEDULE_PREFIX) {
+        return None;
+    }
+    table.last(ERASE_SUBJECT).filter(|erasure| *erasure > since)
+}
+
+/// The erasure of a run changes its schedule, so that the handler cannot write the data back with the next run. Only the replicator knows
+/// what an erasure has selected.
+fn change_by_erasure(
+    condition: &AppendCondition,
+    table: &SubjectLastIndexCache,
+    searched: Option<&CompletedSubjectLookup>,
+) -> LastSubjectChange {
+    let Some(erasure) = later_erasure(condition, table) else {
+        return LastSubjectChange::None;
+    };
+    let current = searched.filter(|searched| searched.found.searched_through >= erasure);
+    let last = current.and_then(|searched| {
+        let at = searched.subjects.binary_search(&condition.subject).ok()?;
+        searched.found.last_indexes.get(at)
+    });
+    match last {
+        None => LastSubjectChange::Unknown,
+        Some(&last) if last > condition.unchanged_since => LastSubjectChange::At(last),
+        Some(_) => LastSubjectChange::None,
     }
 }
 
@@ -156,7 +198,11 @@ impl RaftReplica {
         searched: Option<&CompletedSubjectLookup>,
         attempts: u8,
     ) {
-        let conditions = || request.proposals.iter().flat_map(|proposal| &proposal.conditions);
+        let probes: Vec<AppendCondition> = request.proposals.iter().flat_map(prefix_probes).collect();
+        let conditions = || {
+            let given = request.proposals.iter().flat_map(|proposal| &proposal.conditions);
+            given.chain(&probes)
+        };
         let is_open = |condition: &AppendCondition, searched| {
             matches!(self.last_change(condition, searched), LastSubjectChange::Unknown)
         };
@@ -176,10 +222,10 @@ impl RaftReplica {
                 unchanged_since,
             })
             .collect();
-        let through = self
-            .subject_table()
-            .map(SubjectLastIndexCache::floor)
-            .unwrap_or_default();
+        let through = self.subject_table().map_or(OperationIndex(0), |table| {
+            let erasures = conditions.iter().filter_map(|asked| later_erasure(asked, table));
+            erasures.fold(table.floor(), Ord::max)
+        });
         if self.lookups().len() >= LOOKUPS_MAX {
             return self.decide(now, request, None);
         }
@@ -211,9 +257,10 @@ impl RaftReplica {
     /// is missing, so that a retry may succeed. A condition that fails takes precedence over those that cannot be decided.
     pub(super) fn check_conditions(
         &self,
-        conditions: &[AppendCondition],
+        proposal: &Proposal,
         searched: Option<&CompletedSubjectLookup>,
     ) -> Result<Option<PermanentProposalRejection>, ProposalRejection> {
+        let conditions = &proposal.conditions;
         let rejected = |rejection| {
             Some(PermanentProposalRejection {
                 rejection,
@@ -230,6 +277,15 @@ impl RaftReplica {
             )));
         }
         let mut verdict = Ok(None);
+        for probe in prefix_probes(proposal) {
+            match self.last_change(&probe, searched) {
+                LastSubjectChange::At(_) => {}
+                LastSubjectChange::Unknown => verdict = Err(LOOKUP_MISSING),
+                LastSubjectChange::None | LastSubjectChange::Dropped(_) | LastSubjectChange::Expired(_) => {
+                    return Ok(rejected(GUARDS_NOTHING));
+                }
+            }
+        }
         for condition in conditions {
             match self.last_change(condition, searched) {
                 LastSubjectChange::None => {}
@@ -251,16 +307,11 @@ impl RaftReplica {
                         rejection: ProposalRejection::ConditionExpired(cutoff),
                         depends_on: self
                             .subject_table()
-                            .map(SubjectLastIndexCache::last_expiry)
-                            .unwrap_or_default(),
+                            .map_or_default(SubjectLastIndexCache::last_expiry),
                     };
                     verdict = verdict.map(|_| Some(too_old));
                 }
-                LastSubjectChange::Unknown => {
-                    verdict = Err(ProposalRejection::NotAppended(
-                        "the leader's replicator has not looked up the subject of a condition in time",
-                    ));
-                }
+                LastSubjectChange::Unknown => verdict = Err(LOOKUP_MISSING),
             }
         }
         verdict
@@ -289,6 +340,7 @@ impl RaftReplica {
         plant!(ConditionPassesExpired, let is_too_old = false);
         match self.last_change_since(since, condition, table, searched) {
             LastSubjectChange::None if is_too_old => LastSubjectChange::Expired(cutoff),
+            LastSubjectChange::None => change_by_erasure(condition, table, searched),
             change => change,
         }
     }
@@ -337,4 +389,21 @@ impl RaftReplica {
     fn lookups(&mut self) -> &mut BTreeMap<SubjectLookupId, PendingSubjectLookup> {
         &mut self.raft.application_mut().0.conditions.lookups
     }
+}
+
+/// A subject that ends in `/` or has a wildcard is probably meant as a prefix, unless the proposal appends to it or it has operations. Returns
+/// a condition for each subject that needs such operations, which fails if there are any.
+fn prefix_probes(proposal: &Proposal) -> impl Iterator<Item = AppendCondition> {
+    let appends_to = |subject: &str| {
+        let mut operations = proposal.operations.iter().flat_map(SubmissionOperations::iter);
+        operations.any(|(envelope, _)| envelope.subject() == subject)
+    };
+    let subjects = proposal.conditions.iter().map(|condition| &condition.subject);
+    subjects
+        .filter(|subject| subject.ends_with('/') || before_wildcard(subject).is_some())
+        .filter(move |subject| !appends_to(subject))
+        .map(|subject| AppendCondition {
+            subject: subject.clone(),
+            unchanged_since: OperationIndex(0),
+        })
 }

@@ -25,9 +25,8 @@ const COMPACTED_MAX: usize = 4_096;
 pub(super) struct PendingDuplicateChecks {
     /// The operations that wait for the disk, with their data.
     on_disk: BTreeMap<RequestId, (DuplicateProposalCheck, SubmissionOperations)>,
-    /// The operations that wait for the replicator, with their hashes with and without trace contexts. A replicator of 0.3.0 responds with
-    /// the first kind.
-    compacted: BTreeMap<RequestId, (DuplicateProposalCheck, [u64; 2])>,
+    /// The operations that wait for the replicator, with their hashes, which leave out trace contexts.
+    compacted: BTreeMap<RequestId, (DuplicateProposalCheck, u64)>,
     /// The later proposals of each stream with such an operation, in order. A stream waits exactly while it has a queue here, even an empty
     /// one.
     pub(super) held_back: BTreeMap<ProposalStreamId, VecDeque<Proposal>>,
@@ -178,9 +177,9 @@ impl RaftReplica {
             id,
             first: repeat.first,
         });
-        let whole = operations.content_hash();
-        let untraced = operations.untraced().map_or(whole, |rest| rest.content_hash());
-        self.duplicates.compacted.insert(id, (repeat, [whole, untraced]));
+        let untraced = operations.untraced();
+        let hash = untraced.as_ref().unwrap_or(operations).content_hash();
+        self.duplicates.compacted.insert(id, (repeat, hash));
     }
 
     /// Takes the entry that was read from disk for [`ProposalEffect::ReadFirstCopy`]; `None` if the log has been
@@ -206,7 +205,7 @@ impl RaftReplica {
     pub fn first_copy_hashed(&mut self, now: MonotonicTime, id: RequestId, hash: Option<u64>) {
         self.raft.expire(now);
         if let Some((repeat, own)) = self.duplicates.compacted.remove(&id) {
-            self.finish_duplicate_check(now, id, &repeat, hash.map(|hash| own.contains(&hash)));
+            self.finish_duplicate_check(now, id, &repeat, hash.map(|hash| hash == own));
         }
     }
 

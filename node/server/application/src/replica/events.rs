@@ -8,7 +8,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::change::MembershipChange;
-use raftlog_raft::message::{LogPosition, RunningHashAtEntry};
+use raftlog_raft::message::{LogPosition, ReportedExecutor, RunningHashAtEntry};
 use raftlog_raft::{SnapshotConflict, SnapshotInstallOutcome};
 use raftlog_time::MonotonicTime;
 
@@ -89,8 +89,8 @@ impl RaftReplica {
     }
 
     /// Raises the feature level as soon as all members support a higher level.
-    pub fn end_feature_level_delay(&mut self, now: MonotonicTime) {
-        self.raft.end_feature_level_delay(now);
+    pub fn request_feature_level_raise(&mut self, now: MonotonicTime) {
+        self.raft.request_feature_level_raise(now);
     }
 }
 
@@ -154,9 +154,9 @@ impl RaftReplica {
         self.raft.set_executes_all(executes_all);
     }
 
-    /// Reports whether the replicator has an executor.
-    pub fn set_has_executor(&mut self, has_executor: bool) {
-        self.raft.set_has_executor(has_executor);
+    /// Reports the executor of the replicator.
+    pub fn set_executor(&mut self, executor: ReportedExecutor) {
+        self.raft.set_executor(executor);
     }
 
     /// Reports since when the replicator cannot execute operations.
@@ -182,6 +182,16 @@ impl RaftReplica {
     /// Reports after which entry the history begins that has moved to the replicator.
     pub fn set_history_moved(&mut self, after: Option<LogIndex>) {
         self.raft.set_history_moved(after);
+    }
+
+    /// Reports whether this member keeps its whole log from now on.
+    pub fn set_keeps_history(&mut self, keeps_history: bool) {
+        self.raft.set_keeps_history(keeps_history);
+    }
+
+    /// Reports whether followers of this leader wait for a voter with older entries.
+    pub fn set_awaits_history_holders(&mut self, awaits_holders: bool) {
+        self.raft.set_awaits_history_holders(awaits_holders);
     }
 
     /// Reports whether clients watch the replicator.

@@ -13,9 +13,10 @@ use crate::parked::ParkedOperationSet;
 
 impl RaftReplica {
     /// The term in which this leader's replicator may execute. `None` until the leader has committed an entry of its
-    /// term, and with it all marks of earlier leaders, and while leadership is being transferred.
+    /// term, and with it all marks of earlier leaders, below the levels at which a cluster serves, and while leadership is being transferred.
     pub fn executes_in(&self) -> Option<Term> {
-        let leads = self.is_leader() && self.term_has_commit() && !self.is_transferring();
+        let leads =
+            self.is_leader() && self.term_has_commit() && self.has_served_level() && !self.is_transferring();
         leads.then(|| self.term())
     }
 
@@ -56,7 +57,7 @@ impl RaftReplica {
         self.raft.expire(now);
         let state = self.state();
         let committed = self.log().committed_operations();
-        let is_valid = state.has_attributes() && through.max(set.last()) <= committed;
+        let is_valid = through.max(set.last()) <= committed;
         if !is_valid || self.is_marking_execution() || self.executes_in().is_none() {
             return false;
         }

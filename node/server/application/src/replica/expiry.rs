@@ -18,7 +18,7 @@ impl RaftReplica {
     /// Appends an operation of [`expire_operation`], unless this leader has to wait. Returns whether it did. Expiry frees space, so a full
     /// disk is no reason to wait. The caller limits the use of the reserves.
     pub fn append_expiry(&mut self, now: MonotonicTime, operation: &SubmissionOperations) -> bool {
-        if !self.is_ready_for_checkpoint(now) || !self.feature_gate(now).is_open() {
+        if !self.is_ready_for_checkpoint(now) {
             return false;
         }
         let submission = Submission::new(

@@ -1,12 +1,12 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
 //! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `ticks`, `outputs`,
-//! `execution_mark`, `archivers`, `expiry`, `schedules` and `checkpoints` append the leader's own entries. `events` passes all other events
+//! `execution_mark`, `expiry`, `schedules` and `checkpoints` append the leader's own entries. `events` passes all other events
 //! on to consensus.
 
 mod admission;
-mod archivers;
 mod checkpoints;
+mod clock_corrections;
 mod conditions;
 mod duplicates;
 mod events;
@@ -34,7 +34,6 @@ use crate::entry::LogEntry;
 use crate::log_state::ReplicaLogState;
 use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
-use archivers::ArchiverCallState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
 pub use expiry::expire_operation;
@@ -52,7 +51,6 @@ pub struct RaftReplica {
     raft: Raft<ConsensusCallbacks>,
     /// The open streams of proposals that have reached this member.
     pub(crate) streams: BTreeMap<ProposalStreamId, ProposalStreamState>,
-    archivers: ArchiverCallState,
     duplicates: PendingDuplicateChecks,
     ticks: StateMachineTimerState,
     /// The last lookup of subjects, in any term.
@@ -145,7 +143,6 @@ impl RaftReplica {
                 now,
             ),
             streams: BTreeMap::new(),
-            archivers: ArchiverCallState::default(),
             duplicates: PendingDuplicateChecks::default(),
             ticks: StateMachineTimerState::default(),
             last_lookup: 0,
@@ -177,6 +174,7 @@ impl RaftReplica {
         if is_leader {
             hooks.clocks.estimate(now, id, term, log);
         }
+        self.observe_log_time(now);
     }
 
     /// How far a member's wall clock was ahead of the local clock in this term, in microseconds.
@@ -185,17 +183,17 @@ impl RaftReplica {
     }
 
     /// How far the time of this leader's next operation is ahead of the wall clocks of its quorum, in microseconds. `None` on other
-    /// members, and while operations have no time.
+    /// members, and until it serves.
     pub fn log_time_offset(&self, now: MonotonicTime) -> Option<i64> {
         self.assigns_log_time()
             .then(|| self.application().clocks.offset_of_log(now, self.term()))?
     }
 
     fn assigns_log_time(&self) -> bool {
-        self.is_leader() && self.state().has_attributes()
+        self.is_leader() && self.has_served_level()
     }
 
-    /// The time for the next submission; 0 unless this member leads and operations have a time.
+    /// The time for the next submission; 0 unless this member leads and serves.
     pub fn next_time(&mut self, now: MonotonicTime) -> UnixMicros {
         if !self.assigns_log_time() {
             return UnixMicros::default();

@@ -1,7 +1,6 @@
 //! Appends the [outputs](crate::outputs) of the leader's state machine. Followers need no rule: outputs are an ordinary submission.
 
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
@@ -9,11 +8,11 @@ use crate::attributes::SubmitterIdentity;
 use crate::entry::{Payload, Submission, SubmissionOperations};
 
 impl RaftReplica {
-    /// The number of outputs in the log, uncommitted ones included, if this member leads at their feature level.
+    /// The number of outputs in the log, uncommitted ones included, if this member leads.
     pub fn appends_outputs_after(&self) -> Option<u64> {
         let appended = self.state().outputs;
         plant!(OutputsCountedAtCommit, let appended = self.log().state().committed_outputs());
-        (self.is_leader() && self.state().feature_level >= FeatureLevel::OUTPUTS).then_some(appended)
+        self.is_leader().then_some(appended)
     }
 
     /// Appends outputs if the log has exactly `after` outputs so far and this leader need not wait. `after` counts outputs, and is no
@@ -27,7 +26,7 @@ impl RaftReplica {
             return false;
         }
         let submission = Submission::new(
-            outputs.clone(),
+            outputs.storable_at(self.feature_level()),
             SubmitterIdentity::state_machine(),
             self.next_time(now),
         );

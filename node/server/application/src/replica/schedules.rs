@@ -49,7 +49,8 @@ impl RaftReplica {
         if is_early {
             return ScheduleFiringOutcome::Early;
         }
-        let submission = Submission::new(firing.operations.clone(), firing.submitter.clone(), time);
+        let operations = firing.operations.storable_at(self.feature_level());
+        let submission = Submission::new(operations, firing.submitter.clone(), time);
         let at = self.raft.append(Payload::Submission(submission));
         self.record_subjects(at);
         ScheduleFiringOutcome::Appended

@@ -19,8 +19,7 @@ use crate::parked::ParkedOperationSet;
 use crate::session::{SessionResponseFormat, SessionTable};
 use crate::table::{GROUPS_MAX, KvTableCursor, ReplicatedKvTable};
 
-/// This is added to the feature level in the first byte if there are groups in the table, or outputs. Version 0.2.0 decodes level 4 before
-/// it rejects the level, so it would call their fields corrupt. It rejects higher levels at once.
+/// This is added to the feature level in the first byte if there are groups in the table, or outputs.
 const EXTENDED: u8 = 100;
 
 /// Larger operation indexes are rejected, so that the operations that follow a snapshot always have an index.
@@ -80,9 +79,9 @@ impl ReplicatedState {
     /// number of keys u32, parked_revision u64` and the [parked set](ParkedOperationSet::encode) after the parent, and the idempotency keys between
     /// the number of sessions and the sessions, whose responses it stores as runs.
     ///
-    /// Level 4 adds `table_revision u64` after the parked set, where version 0.2.0 expects a number too. If there are groups or
+    /// Level 4 adds `table_revision u64` after the parked set. If there are groups or
     /// outputs, the first byte is the level plus 100, `number of groups u8, outputs u64` follow the revision, and the groups come before
-    /// the keys. Level 6 then adds `feature_gate u64`, where an archiver of version 0.4.0 expects a number too.
+    /// the keys. Level 6 then adds `feature_gate u64`, and level 7 `feature_level_after u64`.
     /// The rehearsed level adds `rehearsed u64` before the limit of sessions.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_piece(&mut ReplicatedStateEncodeProgress::default(), usize::MAX, out);
@@ -134,6 +133,9 @@ impl ReplicatedState {
         }
         if self.feature_level >= FeatureLevel::EXPIRY {
             out.put_u64_le(self.feature_gate.encode());
+        }
+        if self.feature_level >= FeatureLevel::DATED_RAISE {
+            out.put_u64_le(self.feature_level_after.0);
         }
         if self.feature_level >= FeatureLevel::REHEARSED {
             out.put_u64_le(self.rehearsed);
@@ -227,6 +229,7 @@ impl ReplicatedState {
             Default::default()
         };
         let feature_gate = decode_gate(from, feature_level)?;
+        let feature_level_after = decode_raise(from, feature_level, operation_index)?;
         let rehearsed = if feature_level >= FeatureLevel::REHEARSED {
             get_u64(from)?
         } else {
@@ -250,6 +253,7 @@ impl ReplicatedState {
             outputs,
             parent,
             feature_level,
+            feature_level_after,
             feature_gate,
             rehearsed,
         };
@@ -265,6 +269,20 @@ impl ReplicatedState {
             },
         ))
     }
+}
+
+/// The last operation before the feature level of a state that ends with the operation `last`.
+fn decode_raise(
+    from: &mut Bytes,
+    level: FeatureLevel,
+    last: OperationIndex,
+) -> Result<OperationIndex, LogDecodeError> {
+    if level < FeatureLevel::DATED_RAISE {
+        return Ok(OperationIndex(0));
+    }
+    Some(OperationIndex(get_u64(from)?))
+        .filter(|after| *after <= last)
+        .ok_or(LogDecodeError::Field("last operation before the feature level"))
 }
 
 /// The feature level in the first byte, and whether that is [`EXTENDED`].

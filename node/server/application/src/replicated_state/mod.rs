@@ -70,6 +70,8 @@ pub struct ReplicatedState {
     pub parent: Option<RecoverySourceCluster>,
     /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
     pub feature_level: FeatureLevel,
+    /// The last operation before that level, which tells an archive from where on to restore it; 0 below [`FeatureLevel::DATED_RAISE`].
+    pub feature_level_after: OperationIndex,
     /// Whether a feature of level 6 was used, or an old archiver has called.
     pub feature_gate: FeatureGateState,
     /// The only rule of [`FeatureLevel::REHEARSED`], which no binary supports: it counts the entries at that level.
@@ -92,6 +94,7 @@ pub struct ReplicatedStateUndo {
     pub(crate) table: Option<Box<table::KvTableUndo>>,
     pub(crate) table_revision: u64,
     pub(crate) feature_level: FeatureLevel,
+    pub(crate) feature_level_after: OperationIndex,
     pub(crate) feature_gate: FeatureGateState,
     pub(crate) outputs: u64,
     pub(crate) configuration: Option<MembershipConfig>,
@@ -352,6 +355,7 @@ impl ReplicatedState {
             table: None,
             table_revision: self.table_revision,
             feature_level: self.feature_level,
+            feature_level_after: self.feature_level_after,
             feature_gate: self.feature_gate,
             outputs: self.outputs,
             configuration: None,
@@ -434,6 +438,9 @@ impl ReplicatedState {
                     // Earlier marks have passed skipped operations without a record.
                     Arc::make_mut(&mut self.parked).forget_through(self.executed_through);
                 }
+                if *level >= FeatureLevel::DATED_RAISE {
+                    self.feature_level_after = self.operation_index;
+                }
                 self.feature_level = *level;
             }
         }
@@ -490,6 +497,7 @@ impl ReplicatedState {
         self.time = undo.time;
         self.executed_through = undo.executed_through;
         self.feature_level = undo.feature_level;
+        self.feature_level_after = undo.feature_level_after;
         if undo.feature_level >= FeatureLevel::REHEARSED {
             self.rehearsed = self.rehearsed.saturating_sub(1);
         }

@@ -120,6 +120,25 @@ fn configuration() -> MembershipConfig {
     MembershipConfig::new(LogIndex(0), vec![member])
 }
 
+#[test]
+fn last_operation_before_a_raise_is_in_snapshots_and_is_rewound() {
+    let operation = Payload::Operation(PlainOperation {
+        data: Bytes::from_static(b"op"),
+        session: None,
+    });
+    let mut state = ReplicatedState::new(configuration());
+    state.apply(&state.next_entry(LogIndex(1), Term(1), operation));
+    let served = Payload::FeatureLevel(FeatureLevel::SERVED_MIN);
+    state.apply(&state.next_entry(LogIndex(2), Term(1), served));
+    let before = state.clone();
+    let raise = Payload::FeatureLevel(FeatureLevel::DATED_RAISE);
+    let undo = state.apply(&state.next_entry(LogIndex(3), Term(1), raise));
+    let decoded = ReplicatedState::decode(encoded(&state).into(), LogIndex(3)).unwrap();
+    assert_eq!(decoded.feature_level_after, OperationIndex(1));
+    state.revert(undo);
+    assert_eq!(state, before);
+}
+
 fn encoded(replicated_state: &ReplicatedState) -> Vec<u8> {
     let mut bytes = Vec::new();
     replicated_state.encode(&mut bytes);

@@ -310,7 +310,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                table.accepts(&ReplicatedKvTableDelta(changes), FeatureLevel::STORED_LEASES),
+                table.accepts(&ReplicatedKvTableDelta(changes), FeatureLevel::CHUNKS),
                 is_accepted,
                 "{name}"
             );

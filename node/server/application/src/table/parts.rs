@@ -166,7 +166,7 @@ mod tests {
                 Some(decoded == table && !is_within_group)
             };
             assert_eq!(decode(FeatureLevel::QUEUE_POOL), Some(true));
-            assert_eq!(decode(FeatureLevel::STORED_LEASES), None);
+            assert_eq!(decode(FeatureLevel::CHUNKS), None);
         }
     }
 }

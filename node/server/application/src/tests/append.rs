@@ -52,7 +52,7 @@ fn failed(subject: &str, index: u64) -> ProposalRejection {
 }
 
 impl RaftTestCluster {
-    fn at_level_3(change: impl Fn(&mut RaftConfig)) -> (Self, u64) {
+    fn with_leader(change: impl Fn(&mut RaftConfig)) -> (Self, u64) {
         let mut cluster = Self::with(3, change).with_replicators();
         for raft in cluster.members.values_mut() {
             raft.set_wall_clock(MonotonicTime(0), UnixMicros(1 << 50));
@@ -63,13 +63,7 @@ impl RaftTestCluster {
 
     pub(super) fn append(&mut self, n: u64, request: Vec<Proposal>) {
         let now = self.now;
-        self.raft(n).submit(
-            now,
-            ProposalBatch {
-                needs_attributes: true,
-                ..ProposalBatch::of(request)
-            },
-        );
+        self.raft(n).submit(now, ProposalBatch::of(request));
         self.flush(n);
         self.deliver();
     }
@@ -99,7 +93,7 @@ impl RaftTestCluster {
 
 #[test]
 fn conditions_see_earlier_submissions_of_the_same_request() {
-    let (mut cluster, leader) = RaftTestCluster::at_level_3(|_| {});
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|_| {});
     cluster.append(
         leader,
         vec![
@@ -118,7 +112,7 @@ fn conditions_see_earlier_submissions_of_the_same_request() {
     ));
     let log = cluster.members[&leader].log();
     let entries = (1..=6).map(|operation| log.log_index_of(OperationIndex(operation)).unwrap().0);
-    assert_eq!(entries.collect::<Vec<_>>(), [3, 3, 3, 4, 4, 5]);
+    assert_eq!(entries.collect::<Vec<_>>(), [2, 2, 2, 3, 3, 4]);
     let ends = (1..=6).filter(|&operation| log.ends_entry(OperationIndex(operation)));
     assert_eq!(ends.collect::<Vec<_>>(), [3, 5, 6]);
     for entry in &cluster.disks[&leader].entries {
@@ -129,8 +123,57 @@ fn conditions_see_earlier_submissions_of_the_same_request() {
 }
 
 #[test]
+fn condition_on_a_prefix_is_refused_unless_it_is_a_subject_in_use() {
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|_| {});
+    cluster.append(
+        leader,
+        vec![
+            submission(1, &["a/1"], &[("a/", 0)]),
+            submission(2, &["a/1"], &[("a", 0)]),
+            submission(3, &["a/2"], &[("a/1", 0), ("a/", 1)]),
+            submission(4, &["a/2", "a/"], &[("a/", 0)]),
+            submission(5, &["a/3"], &[("a/", 3)]),
+            submission(6, &["a/4"], &[("a/", 2)]),
+        ],
+    );
+    for request in [1, 3] {
+        let outcome = cluster.outcome(request).unwrap();
+        assert!(
+            matches!(outcome, Err(ProposalRejection::InvalidOperation(_))),
+            "{outcome:?}"
+        );
+    }
+    let outcomes = [2, 4, 5, 6].map(|request| cluster.outcome(request).unwrap());
+    assert_eq!(outcomes, [Ok(1), Ok(2), Ok(4), Err(failed("a/", 3))]);
+}
+
+#[test]
+fn condition_on_a_pattern_is_refused_unless_it_is_a_subject_in_use() {
+    for pattern in ["a/*", "a/**", "a/1*", "a.>", "a/#", "a/*/b", "*"] {
+        let (mut cluster, leader) = RaftTestCluster::with_leader(|_| {});
+        cluster.append(
+            leader,
+            vec![
+                submission(1, &["a/1"], &[(pattern, 0)]),
+                submission(2, &[pattern], &[(pattern, 0)]),
+                submission(3, &["a/1"], &[(pattern, 1), ("a/c#", 0), ("2*3", 0)]),
+            ],
+        );
+        let refused = cluster.outcome(1).unwrap();
+        assert!(
+            matches!(refused, Err(ProposalRejection::InvalidOperation(_))),
+            "{pattern}"
+        );
+        assert_eq!(
+            [2, 3].map(|request| cluster.outcome(request).unwrap()),
+            [Ok(1), Ok(2)]
+        );
+    }
+}
+
+#[test]
 fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
-    let (mut cluster, leader) = RaftTestCluster::at_level_3(|_| {});
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|_| {});
     cluster.isolated.insert(leader);
     let first = with_key(submission(1, &["a"], &[]), 1, 1);
     cluster.append(
@@ -161,7 +204,7 @@ fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
 
 #[test]
 fn refusal_waits_until_a_quorum_confirms_the_leader() {
-    let (mut cluster, leader) = RaftTestCluster::at_level_3(|config| config.lease_reads = false);
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|config| config.lease_reads = false);
     cluster.append(leader, vec![submission(1, &["a"], &[])]);
     cluster.isolated.insert(leader);
     cluster.append(leader, vec![submission(2, &["a"], &[("a", 0)])]);
@@ -173,7 +216,7 @@ fn refusal_waits_until_a_quorum_confirms_the_leader() {
 
 #[test]
 fn duplicates_are_found_before_conditions_are_checked() {
-    let (mut cluster, leader) = RaftTestCluster::at_level_3(|config| config.recent_bytes_max = 0);
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|config| config.recent_bytes_max = 0);
     let session = Some(ClientSessionSequence {
         client_id: "shop".into(),
         sequence: 1,
@@ -264,9 +307,21 @@ fn replicator_decides_conditions_below_the_floor() {
     assert_eq!(cluster.outcome(11), Some(Ok(7)));
 }
 
+#[test]
+fn only_a_lookup_tells_whether_an_old_subject_with_a_final_slash_is_in_use() {
+    for (last, is_appended) in [(2, true), (0, false)] {
+        let (mut cluster, leader) = evicted();
+        cluster.append(leader, vec![submission(10, &["x/1"], &[("x/", 6)])]);
+        cluster.respond_to_lookup(leader, Some((last, 1, 6)));
+        let outcome = cluster.outcome(10).unwrap();
+        let is_invalid = matches!(outcome, Err(ProposalRejection::InvalidOperation(_)));
+        assert_eq!((outcome.is_ok(), is_invalid), (is_appended, !is_appended));
+    }
+}
+
 /// Six operations, of which the table has evicted most.
 fn evicted() -> (RaftTestCluster, u64) {
-    let (mut cluster, leader) = RaftTestCluster::at_level_3(|_| {});
+    let (mut cluster, leader) = RaftTestCluster::with_leader(|_| {});
     cluster.raft(leader).set_subjects_max(2);
     for (subject, id) in ["a", "b", "c", "d", "e", "f"].into_iter().zip(1..) {
         cluster.append(leader, vec![submission(id, &[subject], &[(subject, id - 1)])]);
@@ -275,18 +330,4 @@ fn evicted() -> (RaftTestCluster, u64) {
         cluster.replicator_requests.lookups.is_empty() && cluster.members[&leader].condition_counts().0 <= 2
     );
     (cluster, leader)
-}
-
-#[test]
-fn append_needs_level_3() {
-    let mut cluster = RaftTestCluster::new(3);
-    let leader = cluster.elect();
-    cluster.append(leader, vec![submission(1, &["a"], &[])]);
-    assert_eq!(
-        cluster.outcome(1),
-        Some(Err(ProposalRejection::FeatureUnavailable(
-            FeatureLevel::ATTRIBUTES,
-            raftlog_raft::feature::FeatureLevelBlocker::NoReplicator(1)
-        )))
-    );
 }

@@ -209,3 +209,55 @@ fn correction_of_a_clock_that_never_agreed_with_the_other_is_no_jump() {
     assert_eq!(next_time(&mut cluster, leader, 2), TODAY);
     assert_eq!(use_key(&mut cluster, leader, 3), first);
 }
+
+/// By how many seconds each member would prolong a wait that began at `set`.
+fn added_seconds(cluster: &mut RaftTestCluster, set: UnixMicros) -> [u64; 3] {
+    [1, 2, 3].map(|n| {
+        let now = cluster.now;
+        let corrections = cluster.raft(n).clock_corrections(now);
+        (corrections.time_at_age(set, Duration::ZERO) - set).as_secs()
+    })
+}
+
+#[test]
+fn every_member_takes_a_followed_jump_out_of_waits_even_if_it_was_away() {
+    let (mut cluster, leader) = started(3, TODAY);
+    let set = UnixMicros(TODAY + cluster.now.0);
+    let (away, jumped) = (leader % 3 + 1, TODAY + 30 * SECOND + SECOND / 2);
+    cluster.isolated.insert(away);
+    run_with_clocks(&mut cluster, jumped, 35);
+    restart(&mut cluster, away, jumped);
+    cluster.isolated.clear();
+    run_with_clocks(&mut cluster, jumped, 3);
+    assert_eq!(added_seconds(&mut cluster, set), [30; 3]);
+    cluster.isolated.insert(leader);
+    assert_ne!(settled_leader(&mut cluster), leader);
+    assert_eq!(added_seconds(&mut cluster, set), [30; 3]);
+}
+
+#[test]
+fn wrong_clock_of_a_follower_is_no_leap_even_if_a_restart_corrects_it() {
+    let (mut cluster, leader) = started(3, TODAY);
+    let set = UnixMicros(TODAY + cluster.now.0);
+    let wrong = leader % 3 + 1;
+    set_clock(&mut cluster, wrong, TODAY + 5 * SECOND);
+    cluster.run(Duration::from_secs(10));
+    let stored = cluster.raft(wrong).clock_jumps();
+    restart(&mut cluster, wrong, TODAY);
+    cluster.raft(wrong).set_clock_jumps(stored);
+    run_with_clocks(&mut cluster, TODAY, 2);
+    assert_eq!(added_seconds(&mut cluster, set), [0; 3]);
+}
+
+#[test]
+fn election_restarts_no_wait_while_the_log_is_ahead() {
+    let (mut cluster, leader) = started(3, TODAY + DAY);
+    next_time(&mut cluster, leader, 1);
+    run_with_clocks(&mut cluster, TODAY, 3);
+    let set = UnixMicros(next_time(&mut cluster, leader, 2) + cluster.now.0);
+    cluster.isolated.insert(leader);
+    let next = settled_leader(&mut cluster);
+    assert_eq!(added_seconds(&mut cluster, set), [0; 3]);
+    let now = cluster.now;
+    assert!(cluster.raft(next).clock_corrections(now).lead.size > Duration::from_hours(23));
+}

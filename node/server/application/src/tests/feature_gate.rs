@@ -1,4 +1,4 @@
-//! The gate for the features of level 6.
+//! The record of the first use of a feature of level 6, in which members of version 0.5.0 have to agree with this version.
 
 use std::sync::Arc;
 
@@ -6,9 +6,7 @@ use raftlog_time::UnixMicros;
 
 use super::append::submission;
 use super::*;
-use crate::feature_gate::ArchiverVersion::{self, Current, Old};
-use crate::feature_gate::{ArchiverCall, FeatureGateBlocker, FeatureGateState};
-use crate::schedule::ScheduleUse;
+use crate::feature_gate::{ArchiverVersion, FeatureGateState, StoredArchiverCall};
 use crate::table::{KvTableGroupChange, ReplicatedKvTableDelta};
 
 impl RaftTestCluster {
@@ -18,27 +16,6 @@ impl RaftTestCluster {
             let wall_clock = UnixMicros(now.0) + Duration::from_hours(1_000 + hour);
             self.raft(n).set_wall_clock(now, wall_clock);
         }
-    }
-
-    /// Returns whether the call has caused an entry.
-    fn archiver_calls(&mut self, n: u64, version: ArchiverVersion, age: Duration) -> bool {
-        self.run(2 * SECOND);
-        let now = self.now;
-        let call = ArchiverCall {
-            version,
-            name: "nightly".into(),
-            noted_at: now,
-            age_when_noted: age,
-        };
-        self.raft(n).archiver_called(now, call);
-        let is_stored = self.raft(n).store_archiver_call(now);
-        self.flush(n);
-        self.deliver();
-        is_stored
-    }
-
-    fn gate_blocker(&self, n: u64) -> Option<FeatureGateBlocker> {
-        self.members[&n].feature_gate_blocker(self.now)
     }
 
     fn store_key(&mut self, n: u64, key: &'static str) {
@@ -56,14 +33,8 @@ impl RaftTestCluster {
         self.deliver();
     }
 
-    /// The state of the gate, as a snapshot brings it back.
     fn gate_in_snapshot(&self, n: u64) -> FeatureGateState {
-        let log = self.members[&n].log();
-        let mut bytes = Vec::new();
-        log.replicated_state().encode(&mut bytes);
-        let decoded = ReplicatedState::decode(bytes.into(), log.last().index).unwrap();
-        assert_eq!(decoded.feature_gate, log.replicated_state().feature_gate);
-        decoded.feature_gate
+        gate_in_snapshot(self.members[&n].log())
     }
 
     fn replace_leader(&mut self, old: u64) -> u64 {
@@ -75,67 +46,40 @@ impl RaftTestCluster {
     }
 }
 
+/// The state of the gate, as a snapshot brings it back.
+fn gate_in_snapshot(log: &ReplicaLog) -> FeatureGateState {
+    let mut bytes = Vec::new();
+    log.replicated_state().encode(&mut bytes);
+    let decoded = ReplicatedState::decode(bytes.into(), log.last().index).unwrap();
+    assert_eq!(decoded.feature_gate, log.replicated_state().feature_gate);
+    decoded.feature_gate
+}
+
 pub(super) fn started() -> (RaftTestCluster, u64) {
     let mut cluster = RaftTestCluster::new(3).with_replicators();
     cluster.set_hour(0);
     let leader = cluster.elect();
-    assert_eq!(cluster.gate_blocker(leader), None);
     (cluster, leader)
 }
 
 #[test]
-fn an_old_archiver_closes_the_gate_for_48_hours_under_any_leader() {
-    let (mut cluster, first) = started();
-    assert!(!cluster.archiver_calls(first, Current, Duration::ZERO));
-    assert!(cluster.archiver_calls(first, Old, Duration::ZERO));
-    assert!(!cluster.archiver_calls(first, Old, Duration::ZERO));
-    assert!(
-        cluster
-            .gate_blocker(first)
-            .unwrap()
-            .to_string()
-            .contains("(nightly)")
-    );
-
-    let second = cluster.replace_leader(first);
-    assert!(matches!(
-        cluster.gate_in_snapshot(second),
-        FeatureGateState::Called(_)
-    ));
-    cluster.set_hour(47);
-    assert_eq!(
-        cluster.gate_blocker(second),
-        Some(FeatureGateBlocker::OldArchiver { name: None })
-    );
-    cluster.set_hour(48);
-    assert_eq!(cluster.gate_blocker(second), None);
-    assert!(cluster.archiver_calls(second, Old, Duration::ZERO));
+fn stored_call_of_an_archiver_is_replayed_and_survives_a_snapshot() {
+    for version in [ArchiverVersion::Old, ArchiverVersion::Current] {
+        let call = StoredArchiverCall {
+            version,
+            time: UnixMicros(1_700_000_000_000_000),
+        };
+        let mut log = ReplicaLog::new(first_state(configuration(3), FeatureLevel::SERVED_MIN), 1 << 20);
+        let entry = log
+            .replicated_state()
+            .next_entry(LogIndex(1), Term(1), Payload::ArchiverCall(call));
+        log.append(entry).unwrap();
+        assert_eq!(gate_in_snapshot(&log), FeatureGateState::Called(call));
+    }
 }
 
 #[test]
-fn only_a_later_call_of_a_newer_archiver_opens_the_gate() {
-    let (mut cluster, first) = started();
-    cluster.archiver_calls(first, Old, Duration::ZERO);
-    assert!(!cluster.archiver_calls(first, Current, Duration::from_hours(1)));
-    assert!(cluster.gate_blocker(first).is_some());
-    assert!(cluster.archiver_calls(first, Current, Duration::ZERO));
-
-    let second = cluster.replace_leader(first);
-    assert!(!cluster.archiver_calls(second, Old, Duration::from_hours(1)));
-    assert_eq!(cluster.gate_blocker(second), None);
-}
-
-#[test]
-fn a_call_below_level_6_is_not_stored() {
-    let mut cluster = RaftTestCluster::new(3);
-    cluster.set_hour(0);
-    let leader = cluster.elect();
-    assert!(!cluster.archiver_calls(leader, Old, Duration::ZERO));
-    assert_eq!(cluster.gate_blocker(leader), Some(FeatureGateBlocker::Level));
-}
-
-#[test]
-fn the_first_use_counts_once_it_is_committed_and_keeps_the_gate_open() {
+fn the_first_use_counts_once_it_is_committed() {
     let (mut cluster, first) = started();
     cluster.store_key(first, "q");
     cluster.append(first, vec![submission(1, &["$erase"], &[])]);
@@ -143,33 +87,18 @@ fn the_first_use_counts_once_it_is_committed_and_keeps_the_gate_open() {
     cluster.isolated.insert(first);
     cluster.store_key(first, "m");
     assert_eq!(cluster.gate_in_snapshot(first), FeatureGateState::Used);
-    assert!(!cluster.members[&first].log().state().rejects_old_archivers());
+    assert!(!cluster.members[&first].log().state().may_have_schedules());
     let second = cluster.replace_leader(first);
     assert_eq!(cluster.gate_in_snapshot(first), FeatureGateState::Unused);
 
     cluster.append(second, vec![submission(2, &["$expire"], &[])]);
-    assert!(!cluster.archiver_calls(second, Old, Duration::ZERO));
-    assert!(cluster.members[&first].log().state().rejects_old_archivers());
-    assert_eq!(cluster.gate_blocker(second), None);
-    let rejected = cluster.members[&second].archiver_call().unwrap();
-    assert!(rejected.shows_old_archiver(cluster.now));
-    assert!(!rejected.shows_old_archiver(cluster.now + Duration::from_hours(48)));
+    assert!(cluster.members[&first].log().state().may_have_schedules());
 }
 
 #[test]
-fn a_schedule_needs_the_gate_and_uses_it_at_any_position_in_its_submission() {
-    let with_schedule = |id| Proposal {
-        schedule_use: ScheduleUse::Cancels,
-        ..submission(id, &["a", "$schedule/a#b"], &[])
-    };
+fn a_schedule_is_a_use_at_any_position_in_its_submission() {
     let (mut cluster, leader) = started();
-    cluster.archiver_calls(leader, Old, Duration::ZERO);
-    cluster.append(leader, vec![with_schedule(1)]);
-    let gated = ProposalRejection::SchedulesGated(cluster.gate_blocker(leader).unwrap());
-    assert_eq!(cluster.outcome(1), Some(Err(gated)));
-
-    cluster.archiver_calls(leader, Current, Duration::ZERO);
-    cluster.append(leader, vec![with_schedule(2)]);
+    cluster.append(leader, vec![submission(2, &["a", "$schedule/a#b"], &[])]);
     assert_eq!(cluster.outcome(2), Some(Ok(1)));
     assert_eq!(cluster.gate_in_snapshot(leader), FeatureGateState::Used);
 }

@@ -1,10 +1,16 @@
 //! The replicated state follows the feature level in the log. Members of the newer version support [`FeatureLevel::REHEARSED`].
 
 use proptest::prelude::*;
+use raftlog_time::UnixMicros;
 
+use super::append::submission;
+use super::table::checkpoint;
 use super::*;
+use crate::StateMachineWakeOutcome;
+use crate::parked::ParkedOperationSet;
 
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
+const LATEST: FeatureLevel = FeatureLevel::LATEST;
 const REHEARSED: FeatureLevel = FeatureLevel::REHEARSED;
 
 #[test]
@@ -12,11 +18,13 @@ fn leader_raises_the_level_once_all_members_support_it() {
     let mut cluster = RaftTestCluster::of_versions(3, &[1, 2]);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
+    cluster.request_raise(leader);
     cluster.run(10 * SECOND);
-    assert_eq!(cluster.levels(), [FIRST; 3], "member 3 runs the older version");
+    assert_eq!(cluster.levels(), [LATEST; 3], "member 3 runs the older version");
     cluster.install_version(3, FeatureLevelRange::REHEARSAL);
     cluster.run(5 * SECOND);
     let leader = cluster.elect();
+    cluster.request_raise(leader);
     cluster.submit(leader, 2);
     cluster.run(2 * SECOND);
     assert_eq!(cluster.levels(), [REHEARSED; 3]);
@@ -36,7 +44,7 @@ fn leader_raises_the_level_once_all_members_support_it() {
     }
     let notices: Vec<String> = cluster.notices.iter().map(ToString::to_string).collect();
     let line = format!(
-        "Leader Node {leader} raises the cluster's feature level from 1 to 7, as every member supports it"
+        "Leader Node {leader} raises the cluster's feature level from 7 to 8, as every member supports it"
     );
     assert_eq!(notices.iter().filter(|notice| **notice == line).count(), 1);
     for n in 1..=3 {
@@ -60,11 +68,12 @@ fn level_is_rewound_with_its_entry() {
         _ => false,
     };
     let old = cluster.elect();
+    cluster.request_raise(old);
     cluster.isolated.insert(old);
     let raft = &cluster.members[&old];
     assert_eq!(
         (raft.feature_level(), raft.committed_feature_level()),
-        (REHEARSED, FIRST)
+        (REHEARSED, LATEST)
     );
     cluster.submit(old, 2);
     assert!(
@@ -73,14 +82,14 @@ fn level_is_rewound_with_its_entry() {
     );
     // The other members continue with the older version.
     for n in cluster.followers(old) {
-        cluster.install_version(n, FeatureLevelRange::UNSTATED);
+        cluster.install_version(n, FeatureLevelRange::default());
     }
     cluster.lost = |_| false;
     let new = cluster.elect();
     cluster.submit(new, 1);
     cluster.isolated.clear();
     cluster.run(5 * SECOND);
-    assert_eq!(cluster.members[&old].feature_level(), FIRST);
+    assert_eq!(cluster.members[&old].feature_level(), LATEST);
     assert_eq!(
         cluster.members[&old].log().replicated_state(),
         cluster.members[&new].log().replicated_state()
@@ -90,6 +99,37 @@ fn level_is_rewound_with_its_entry() {
         [""; 0],
         "no member sees a level that it does not support"
     );
+}
+
+#[test]
+fn leader_appends_nothing_of_its_own_or_of_clients_before_it_serves() {
+    let mut cluster =
+        RaftTestCluster::founded_with(3, |config| config.bootstrap_wait = Duration::from_mins(1));
+    let leader = cluster.elect();
+    let operations = submission(1, &["a"], &[]).operations.unwrap();
+    let Payload::ConsumerCheckpoint(changes) = checkpoint("a", "1") else {
+        panic!("a checkpoint")
+    };
+    let attempts = |cluster: &mut RaftTestCluster, id| {
+        let now = cluster.now;
+        let raft = cluster.raft(leader);
+        raft.set_wall_clock(now, UnixMicros(1 << 50));
+        let appended = [
+            raft.mark_parking(now, OperationIndex(0), &ParkedOperationSet::default()),
+            raft.append_checkpoint(now, &changes),
+            raft.wake_state_machine(now, UnixMicros(0), OperationIndex(0))
+                == StateMachineWakeOutcome::Appended,
+            raft.append_outputs(now, 0, &operations),
+            raft.append_schedule_cursor(now, operations.clone()),
+        ];
+        cluster.append(leader, vec![submission(id, &["b"], &[])]);
+        (appended, cluster.responses[&id].is_ok())
+    };
+    assert_eq!(attempts(&mut cluster, 1), ([false; 5], false));
+    assert_eq!(cluster.members[&leader].log().last().index, LogIndex(1));
+    cluster = cluster.with_replicators();
+    cluster.deliver();
+    assert_eq!(attempts(&mut cluster, 2), ([true; 5], true));
 }
 
 proptest! {

@@ -20,6 +20,7 @@ use std::time::Duration;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, NodeNumber, OperationIndex, RequestId, Term};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::{RaftConfig, RaftRole};
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
@@ -41,6 +42,15 @@ struct PendingReplicatorRequests {
     lookups: Vec<SubjectLookupId>,
     /// The proposals that wait for a hash, with the operation that they repeat.
     hashes: Vec<(RequestId, u64)>,
+}
+
+fn first_state(configuration: MembershipConfig, feature_level: FeatureLevel) -> ReplicatedState {
+    let mut state = ReplicatedState::new(configuration);
+    state.feature_level = feature_level;
+    if state.has_attributes() {
+        state.attributes_from = OperationIndex(1);
+    }
+    state
 }
 
 fn new_replica(

@@ -3,6 +3,8 @@
 use super::append::submission;
 use super::feature_gate::started;
 use super::*;
+use crate::entry::SubmissionOperations;
+use crate::proposal::SubjectLookupResponse;
 use crate::schedule::ScheduleFiring;
 use crate::schedule::ScheduleFiringOutcome::{self, Appended, Blocked, Early, Outdated, Superseded};
 
@@ -69,4 +71,47 @@ fn a_read_below_the_floor_of_the_subject_table_has_to_be_repeated() {
     }
     assert_eq!(cluster.fire(leader, Duration::ZERO, 1), Outdated);
     assert_eq!(cluster.fire(leader, Duration::ZERO, 5), Appended);
+}
+
+#[test]
+fn derived_ids_are_stored_only_at_a_level_that_every_member_can_read() {
+    let (envelope, data) = submission(0, &["a"], &[])
+        .operations
+        .unwrap()
+        .iter()
+        .next()
+        .unwrap();
+    let operations =
+        SubmissionOperations::new(&[(envelope.with_derived_id("1-2-fired").unwrap(), data)]).unwrap();
+    for (level, has_id) in [
+        (FeatureLevel::SERVED_MIN, false),
+        (FeatureLevel::DERIVED_IDS, true),
+    ] {
+        let (stored, _) = operations.storable_at(level).iter().next().unwrap();
+        assert_eq!((stored.subject(), stored.derived_id().is_some()), ("a", has_id));
+    }
+}
+
+#[test]
+fn condition_on_a_schedule_asks_the_replicator_about_a_later_erasure() {
+    let (mut cluster, leader) = started();
+    cluster.append(
+        leader,
+        vec![submission(1, &[SCHEDULE, "a", "$erase"], &[("a", 0)])],
+    );
+    for (id, last_change) in [(2, 3), (3, 0)] {
+        cluster.append(leader, vec![submission(id, &["b"], &[(SCHEDULE, 2)])]);
+        assert_eq!(cluster.outcome(id), None);
+        let found = SubjectLookupResponse {
+            last_indexes: vec![OperationIndex(last_change)],
+            first_index: OperationIndex(1),
+            searched_through: OperationIndex(3),
+            expired_through: Vec::new(),
+        };
+        let now = cluster.now;
+        let lookup = cluster.raft(leader).last_lookup();
+        cluster.raft(leader).subjects_found(now, lookup, Some(found));
+        cluster.run(Duration::from_secs(1));
+        assert_eq!(cluster.outcome(id).unwrap().is_ok(), last_change == 0);
+    }
 }

@@ -108,11 +108,6 @@ fn checkpoint_needs_level_4() {
         extend(&mut log, [checkpoint("a", "1")]),
         Err(EntryValidationError::Table(LogIndex(2)))
     );
-
-    let mut cluster = RaftTestCluster::new(3).with_replicators();
-    cluster.connect_replicator(2, Some(FeatureLevel::ATTRIBUTES));
-    let leader = cluster.elect();
-    assert!(!cluster.checkpoint(leader, "a", "1"));
 }
 
 #[test]
@@ -159,9 +154,8 @@ fn table_survives_a_snapshot_in_pieces() {
     assert_eq!(decoder.finish().as_ref(), Ok(state));
 }
 
-/// Version 0.2.0 reads level 4 as level 3 with a number before the sessions, and then rejects the level. It rejects a higher level at once.
 #[test]
-fn version_0_2_does_not_take_a_snapshot_of_level_4_for_corrupt() {
+fn snapshot_of_level_4_has_its_released_format() {
     let at_level = |level, groups| encoded(log_with(level, groups).replicated_state());
     let mut expected = at_level(FeatureLevel::ATTRIBUTES, &[]);
     let sessions = expected.len() - 8;

@@ -58,7 +58,7 @@ fn in_session(id: RequestId, headers: TestHeaders) -> Proposal {
 }
 
 /// A single member that has committed `first`.
-fn cluster_with(first: Proposal, level: FeatureLevel, place: OriginalProposalLocation) -> RaftTestCluster {
+fn cluster_with(first: Proposal, place: OriginalProposalLocation) -> RaftTestCluster {
     let mut cluster = RaftTestCluster::with(1, |config| {
         if place == OriginalProposalLocation::Disk {
             config.recent_bytes_max = 0;
@@ -67,10 +67,8 @@ fn cluster_with(first: Proposal, level: FeatureLevel, place: OriginalProposalLoc
     cluster
         .raft(1)
         .set_wall_clock(MonotonicTime(0), UnixMicros(1 << 50));
-    cluster.connect_replicator(1, Some(level));
     cluster.elect();
     cluster.run(5 * SECOND);
-    assert_eq!(cluster.levels(), [level]);
     cluster.append(1, vec![first]);
     cluster.run(SECOND);
     if place == OriginalProposalLocation::Replicator {
@@ -98,19 +96,17 @@ fn retry(
 }
 
 fn check_retries(proposal: fn(RequestId, TestHeaders) -> Proposal, conflict: &ProposalRejection) {
-    for level in [FeatureLevel::CONSUMERS, FeatureLevel::UNTRACED_KEYS] {
-        for place in [
-            OriginalProposalLocation::Memory,
-            OriginalProposalLocation::Disk,
-            OriginalProposalLocation::Replicator,
-        ] {
-            for first in [UNTRACED, TRACED] {
-                let mut cluster = cluster_with(proposal(1, first), level, place);
-                let outcomes = [(2, UNTRACED), (3, TRACED), (4, RETRIED), (5, OTHER)]
-                    .map(|(id, headers)| retry(&mut cluster, proposal(id, headers), Some(UNTRACED)));
-                let expected = [Ok(1), Ok(1), Ok(1), Err(conflict.clone())];
-                assert_eq!(outcomes, expected, "{level:?}, {place:?}, {first:?}");
-            }
+    for place in [
+        OriginalProposalLocation::Memory,
+        OriginalProposalLocation::Disk,
+        OriginalProposalLocation::Replicator,
+    ] {
+        for first in [UNTRACED, TRACED] {
+            let mut cluster = cluster_with(proposal(1, first), place);
+            let outcomes = [(2, UNTRACED), (3, TRACED), (4, RETRIED), (5, OTHER)]
+                .map(|(id, headers)| retry(&mut cluster, proposal(id, headers), Some(UNTRACED)));
+            let expected = [Ok(1), Ok(1), Ok(1), Err(conflict.clone())];
+            assert_eq!(outcomes, expected, "{place:?}, {first:?}");
         }
     }
 }
@@ -122,20 +118,16 @@ fn only_the_trace_context_of_a_retry_may_differ() {
 }
 
 #[test]
-fn key_has_the_released_hash_below_level_5_and_is_recognized_after_the_raise() {
-    let stamp = keyed(1, TRACED).key.unwrap();
-    let mut cluster = cluster_with(
-        keyed(1, TRACED),
-        FeatureLevel::CONSUMERS,
-        OriginalProposalLocation::Replicator,
-    );
+fn key_from_below_level_5_is_recognized_although_its_hash_covers_the_trace_context() {
+    let stored = Proposal {
+        untraced_content: None,
+        ..keyed(1, TRACED)
+    };
+    let stamp = stored.key.unwrap();
+    let mut cluster = cluster_with(stored, OriginalProposalLocation::Replicator);
     let keys = &cluster.members[&1].log().replicated_state().keys;
     assert_eq!(keys.get(stamp.key).unwrap().stamp, stamp);
 
-    cluster.connect_replicator(1, Some(FeatureLevel::UNTRACED_KEYS));
-    // A cluster with operations waits ten minutes before it raises its level.
-    cluster.run(11 * 60 * SECOND);
-    assert_eq!(cluster.levels(), [FeatureLevel::UNTRACED_KEYS]);
     assert_eq!(retry(&mut cluster, keyed(2, TRACED), None), Ok(1));
     assert_eq!(retry(&mut cluster, keyed(3, RETRIED), Some(UNTRACED)), Ok(1));
     let reused = ProposalRejection::KeyReused(OperationIndex(1));
@@ -143,21 +135,7 @@ fn key_has_the_released_hash_below_level_5_and_is_recognized_after_the_raise() {
 }
 
 #[test]
-fn key_of_level_5_needs_no_first_copy() {
-    let mut cluster = cluster_with(
-        keyed(1, TRACED),
-        FeatureLevel::UNTRACED_KEYS,
-        OriginalProposalLocation::Replicator,
-    );
+fn key_without_the_trace_context_needs_no_first_copy() {
+    let mut cluster = cluster_with(keyed(1, TRACED), OriginalProposalLocation::Replicator);
     assert_eq!(retry(&mut cluster, keyed(2, RETRIED), None), Ok(1));
-}
-
-#[test]
-fn identical_retry_is_a_duplicate_if_the_replicator_hashes_all_headers() {
-    let mut cluster = cluster_with(
-        in_session(1, TRACED),
-        FeatureLevel::CONSUMERS,
-        OriginalProposalLocation::Replicator,
-    );
-    assert_eq!(retry(&mut cluster, in_session(2, TRACED), Some(TRACED)), Ok(1));
 }

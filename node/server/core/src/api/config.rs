@@ -22,6 +22,8 @@ pub struct NodeConfig {
     /// A member with this data directory was removed from its cluster: this node does not form another cluster, even if its peers
     /// belong to none.
     pub was_removed: bool,
+    /// How long a node with an empty directory listens for the members of an earlier cluster before it forms a new one.
+    pub formation_wait: Duration,
     /// Minimum election timeout. While a member hears from its leader within this time, it ignores candidates. Leases rely on that.
     pub election_timeout_min: Duration,
     /// Maximum election timeout. A leader that reaches no majority for this long steps down. A node that has not heard from its leader for
@@ -33,13 +35,11 @@ pub struct NodeConfig {
     pub lease_reads: bool,
     /// The feature levels that the node supports. Binaries use those of this version.
     pub supports: FeatureLevelRange,
-    /// How long all members have to support a higher feature level before this node raises it as leader.
-    pub feature_level_delay: Duration,
-    /// How long clients of a new cluster wait for its replicators, so that the first operation has the highest feature level.
+    /// How long the leader of a new cluster waits for all members and their replicators before it serves.
     pub bootstrap_wait: Duration,
-    /// The node keeps its whole log on disk, and accepts no snapshot that would leave a gap in it.
+    /// The node has `--retain-all`: the member keeps its history even if its replicator has a cap, and never begins it later by itself.
     pub retain_all: bool,
-    /// The operations that expire while this node leads.
+    /// The operations that expire while this node leads, until [`NodeInput::ExpiryRules`](crate::NodeInput::ExpiryRules) says otherwise.
     pub expiry: ExpiryPolicy,
     /// Limits on the data that the node keeps in memory and sends.
     pub limits: NodeLimits,
@@ -47,7 +47,7 @@ pub struct NodeConfig {
     pub snapshots: SnapshotPolicy,
 }
 
-/// The values of `--expire` and `--expire-grace`.
+/// The rules of `--expire` or `--expire-file`, and the value of `--expire-grace`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExpiryPolicy {
     /// The rules.

@@ -1,6 +1,7 @@
 //! The history of a member that keeps all operations, and the messages by which it copies them from other members.
 
 use raftlog_application::replicated_state::RecoverySourceCluster;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
 
@@ -18,6 +19,8 @@ pub struct HistoryOffer {
     pub parent: Option<RecoverySourceCluster>,
     /// The operations up to here were executed before the cluster was restored.
     pub executed_by_parent: OperationIndex,
+    /// The cluster's committed feature level; the first level if the leader does not state it.
+    pub feature_level: FeatureLevel,
 }
 
 /// A request for committed operations from the replicator of another member.

@@ -1,7 +1,7 @@
 //! The inputs and outputs of a [`super::NodeCore`], its settings and its status.
 
 mod config;
-mod event_store;
+pub(crate) mod feature_obstacle;
 mod history;
 mod install_snapshot;
 mod response;
@@ -10,9 +10,9 @@ mod status;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::archiver::ArchiverCall;
 use raftlog_application::consensus::ReplicaMessage;
-use raftlog_application::expiry::ExpiryCutoffs;
-use raftlog_application::feature_gate::ArchiverCall;
+use raftlog_application::expiry::{ExpiryCutoffs, ExpiryRules};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
@@ -38,7 +38,7 @@ pub use raftlog_replicate_log::{
 };
 
 pub use config::{ExpiryPolicy, NodeConfig, NodeLimits, SnapshotPolicy};
-pub use event_store::EventStoreObstacle;
+pub use feature_obstacle::FeatureObstacle;
 pub use history::{HistoryCopyRequest, HistoryOffer, HistoryState};
 pub use install_snapshot::{
     InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, SnapshotId, SnapshotPart,
@@ -83,9 +83,9 @@ pub enum NodeInput {
         /// The part that can still be used.
         free_bytes: u64,
     },
-    /// Ends the delay before a leader raises the feature level. The status shows the result.
+    /// Asks a leader to raise the feature level. The status shows the result.
     RaiseFeatureLevel,
-    /// An archiver has called this node, its replicator, or another member.
+    /// An archiver has called this node or its replicator.
     ArchiverCalled(ArchiverCall),
     /// The response to [`NodeOutput::LookUpSubjects`].
     SubjectsFound {
@@ -133,6 +133,13 @@ pub enum NodeInput {
         bootstrap: Vec<RaftMember>,
         /// The cluster's feature level.
         level: FeatureLevel,
+    },
+    /// A leader or candidate has sent this node a message for another member, so its cluster expects other data at this address.
+    CalledAsAnotherMember {
+        /// The caller's cluster.
+        cluster_id: ClusterId,
+        /// That cluster's initial members, which only a leader sends.
+        bootstrap: Vec<RaftMember>,
     },
     /// A voter reports that its committed configuration does not list this member.
     Removed {
@@ -189,6 +196,9 @@ pub enum NodeInput {
     /// An administrator accepts the loss of the operations that the replicator lacks: the member's history then begins with the node's log.
     /// It has no effect unless the state is [`HistoryState::Lacking`], or a stalled [`HistoryState::Copying`].
     AcceptHistoryLoss,
+    /// The present rules of `--expire-file`, or why it cannot be used. No rule acts then, because any may have been withdrawn. A node that
+    /// belongs to no cluster ignores this.
+    ExpiryRules(Result<ExpiryRules, String>),
     /// The response to [`NodeOutput::HashOperation`].
     OperationHashed {
         /// The ID of that output.
@@ -244,6 +254,8 @@ pub enum PeerBootstrapState {
 pub enum ReplicatorStreamEvent {
     /// A stream is open and the node's hello is sent.
     Opened,
+    /// No stream has opened, because the replicator has another version. That holds until the next `Opened` or `Closed`.
+    OtherVersion(raftlog_replicate_log::version::VersionMismatch),
     /// The replicator sent a message. A chunk of its snapshot may only follow another while `NodeCore::is_ready_for_chunk` allows it.
     Received(FromReplicator),
     /// The stream has taken a [`ToReplicator::Restore`], and has space for the next.

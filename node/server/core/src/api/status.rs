@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::feature_gate::{ArchiverCall, FeatureGateBlocker};
+use raftlog_application::archiver::LatestArchiverCalls;
 use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_proto::v1::{ExecutorStatus, ExpiryStatus, ScheduleStatus};
 use raftlog_raft::ReadIndexCounts;
@@ -12,8 +12,9 @@ use raftlog_raft::effect::ElectionCause;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
+use raftlog_replicate_log::version::VersionMismatch;
 
-use super::{EventStoreObstacle, HistoryState, LeaderInfo, OperationPosition, ReplicatorProgress};
+use super::{FeatureObstacle, HistoryState, LeaderInfo, OperationPosition, ReplicatorProgress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,10 +59,12 @@ pub struct NodeSoftState {
     pub leader_is_live: bool,
     pub elected_by: Option<ElectionCause>,
     pub feature_level: Option<FeatureLevel>,
-    pub is_bootstrapping: bool,
+    pub cluster_feature_level: FeatureLevel,
+    pub lacks_served_level: bool,
     pub configuration: Arc<MembershipConfig>,
     pub is_member: bool,
     pub replicator_connected: bool,
+    pub version_mismatch: Option<VersionMismatch>,
     pub machine_health: StateMachineHealth,
     pub disks: DiskProblems,
     pub log_full: bool,
@@ -146,14 +149,18 @@ pub struct NodeCoreStatus {
     pub supports: FeatureLevelRange,
     /// Why this leader has not raised the feature level to the highest of its version.
     pub feature_level_blocker: Option<FeatureLevelBlocker>,
-    /// Why the features of level 6 may not be used now. Only a leader knows of all archivers.
-    pub feature_gate_blocker: Option<FeatureGateBlocker>,
-    /// The latest call of an archiver, of which the leader has to learn.
-    pub archiver_call: Option<ArchiverCall>,
-    /// A committed entry has used a feature of level 6.
-    pub rejects_old_archivers: bool,
-    /// The cluster is new, and its clients wait a moment for its feature level.
-    pub is_bootstrapping: bool,
+    /// The latest calls of archivers to this node and its replicator.
+    pub archiver_calls: LatestArchiverCalls,
+    /// The committed log may have schedules, also if no new ones can be set now.
+    pub may_have_schedules: bool,
+    /// The cluster's level as far as this member has heard, which is above its own until it has received the raise.
+    pub cluster_feature_level: FeatureLevel,
+    /// The committed feature level is below those at which a cluster serves, as that of a new cluster is for a moment.
+    pub lacks_served_level: bool,
+    /// The versions of the node and its replicator, while they differ.
+    pub version_mismatch: Option<VersionMismatch>,
+    /// The last operation before the committed feature level, if that level records it.
+    pub feature_level_after: Option<OperationIndex>,
     /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
     pub attributes_from: OperationIndex,
     /// The attributes hash at `last_index`.
@@ -170,8 +177,10 @@ pub struct NodeCoreStatus {
     pub outputs: u64,
     /// How far the time of this leader's next operation is ahead of the members' wall clocks, in microseconds.
     pub log_time_offset_micros: Option<i64>,
-    /// Why the cluster is no event store. Only a leader knows about other members.
-    pub event_store_obstacle: Option<EventStoreObstacle>,
+    /// Why no schedule can be set. Only a leader knows about other members.
+    pub schedule_obstacle: Option<FeatureObstacle>,
+    /// Likewise, why nothing can be erased.
+    pub erasure_obstacle: Option<FeatureObstacle>,
     /// The rules of expiry, and on a leader their state; `None` without rules and cutoffs.
     pub expiry: Option<Box<ExpiryStatus>>,
     /// How late schedules are; `None` unless this node leads, and its replicator has found a schedule.
@@ -355,7 +364,6 @@ pub struct DiskProblems {
 
 /// The progress of a follower, as its leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct MemberProgress {
     /// The follower's member ID.
     pub member_id: MemberId,
@@ -375,8 +383,6 @@ pub struct MemberProgress {
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while that is connected.
     pub replicator_level: Option<FeatureLevel>,
-    /// Its replicator has last reported another executor than `none`.
-    pub has_executor: bool,
     /// How far the follower's wall clock is ahead of the leader's, in microseconds, once it has reported it.
     pub clock_offset_micros: Option<i64>,
     /// Number of entries that the leader would compact if the follower did not need them to catch up.
@@ -417,6 +423,8 @@ pub struct ObservedReplicatorStatus {
     pub directory_level: Option<FeatureLevel>,
     /// The replicator drops no operation.
     pub retain_all: bool,
+    /// The cap in its flags, which has no effect while `retain_all` is set.
+    pub cap: Option<raftlog_replicate_log::RetentionCap>,
 }
 
 impl NodeCoreStatus {

@@ -5,7 +5,7 @@
 //! Invariant: during an epoch, the table at the end of the log is the loaded table with all appended checkpoints of that epoch. So no
 //! checkpoint is dropped unless its epoch ends.
 //!
-//! From [`FeatureLevel::STORED_LEASES`] on, the last checkpoints of an epoch store the running leases, and the first checkpoint of the next
+//! The last checkpoints of an epoch store the running leases, and the first checkpoint of the next
 //! deletes them. So a node that stops begins no epoch.
 
 use std::sync::Arc;
@@ -13,11 +13,10 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_application::RaftReplica;
+use raftlog_application::clock_corrections::ClockCorrections;
 use raftlog_application::entry::SubmissionOperations;
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::{CHANGES_BYTES_MAX, KvTableCursor, ReplicatedKvTableDelta};
 use raftlog_proto::v1::ExpiryReviewResponse;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
@@ -61,10 +60,10 @@ struct ActiveConsumerEpoch {
     unconfirmed: Option<UnconfirmedConsumerCheckpoint>,
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
-    /// When the replicator was last sent the log time, which also permits it to store leases.
+    /// When the replicator was last sent the log time.
     time_sent_at: Option<MonotonicTime>,
-    /// The gate that was sent with it.
-    gate: FeatureGate,
+    /// The corrections that it was last sent.
+    corrections: Arc<ClockCorrections>,
     /// When to check for consumers with a delay again.
     next_delay_check: MonotonicTime,
     /// A consumer had a delay at the last check.
@@ -104,10 +103,6 @@ pub(super) fn has_consumers(raft: &RaftReplica) -> bool {
     raft.log().replicated_state().table.groups().len() > 0
 }
 
-pub(super) fn stores_leases(raft: &RaftReplica) -> bool {
-    raft.committed_feature_level() >= FeatureLevel::STORED_LEASES
-}
-
 impl ActiveConsumerEpoch {
     fn send_time_if_due(
         &mut self,
@@ -123,12 +118,14 @@ impl ActiveConsumerEpoch {
             self.has_delays = raft.log().replicated_state().table.has_delays();
             is_due |= self.has_delays;
         }
-        let gate = raft.feature_gate(now);
-        is_due |= gate != self.gate;
-        if is_due && stores_leases(raft) {
-            self.gate = gate;
+        if is_due {
             self.time_sent_at = Some(now);
-            send(ConsumersControl::LogTime(raft.next_time(now), gate), outputs);
+            let corrections = raft.clock_corrections(now);
+            if *self.corrections != corrections {
+                self.corrections = Arc::new(corrections);
+                send(ConsumersControl::ClockCorrections(Arc::new(corrections)), outputs);
+            }
+            send(ConsumersControl::LogTime(raft.next_time(now)), outputs);
         }
     }
 }
@@ -190,8 +187,8 @@ impl ConsumerEpochManager {
     }
 
     /// Whether the node stops, and leaves the stored leases to the next leader, or to its own next start.
-    pub(super) fn is_closing(&self, raft: &RaftReplica) -> bool {
-        self.is_stopping && stores_leases(raft)
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_stopping
     }
 
     /// Whether the replicator has sent its last checkpoint because it stops.
@@ -235,11 +232,8 @@ impl ConsumerEpochManager {
             (ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops, _) => {
                 bail!("the replicator sends a checkpoint after its last")
             }
-            (ConsumerEpochHandoverPhase::Serving, true) if epoch.time_sent_at.is_some() => {
-                epoch.phase = ConsumerEpochHandoverPhase::ReplicatorStops;
-            }
             (ConsumerEpochHandoverPhase::Serving, true) => {
-                bail!("the replicator sends its last checkpoint without a handover")
+                epoch.phase = ConsumerEpochHandoverPhase::ReplicatorStops;
             }
             (ConsumerEpochHandoverPhase::HandingOver, true) => {
                 epoch.phase = ConsumerEpochHandoverPhase::HandedOver;
@@ -277,45 +271,32 @@ impl ConsumerEpochManager {
         }
     }
 
-    /// Whether the last checkpoint was requested or has arrived, and may still be stored. With leases it has to be committed, because a
+    /// Whether the last checkpoint was requested or has arrived, and may still be stored. It has leases, so it has to be committed, because a
     /// node without a successor has no transfer that would wait for that.
-    pub(super) fn awaits_last_checkpoint(&self, raft: &RaftReplica) -> bool {
+    pub(super) fn awaits_last_checkpoint(&self) -> bool {
         let ConsumerEpochState::Active(epoch) = &self.state else {
             return false;
-        };
-        let is_unstored = match epoch.unconfirmed {
-            Some(UnconfirmedConsumerCheckpoint::Held(_) | UnconfirmedConsumerCheckpoint::HeldExpiry(..)) => {
-                true
-            }
-            Some(UnconfirmedConsumerCheckpoint::Appended | UnconfirmedConsumerCheckpoint::DecidedExpiry) => {
-                stores_leases(raft)
-            }
-            None => false,
         };
         match epoch.phase {
             ConsumerEpochHandoverPhase::Serving => false,
             ConsumerEpochHandoverPhase::HandingOver => !epoch.is_full,
             ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops => {
-                !epoch.is_full && is_unstored
+                !epoch.is_full && epoch.unconfirmed.is_some()
             }
         }
     }
 
     /// Ends an epoch whose replicator has stopped serving for a transfer of leadership that has failed. The epoch first gets its
     /// checkpoint confirmed, so that clients learn the outcome of their commands. Returns whether it has ended.
-    pub(super) fn end_after_failed_transfer(
-        &mut self,
-        raft: &RaftReplica,
-        outputs: &mut Vec<NodeOutput>,
-    ) -> bool {
+    pub(super) fn end_after_failed_transfer(&mut self, outputs: &mut Vec<NodeOutput>) -> bool {
         let is_over = |epoch: &ActiveConsumerEpoch| {
             matches!(
                 epoch.phase,
                 ConsumerEpochHandoverPhase::HandingOver | ConsumerEpochHandoverPhase::HandedOver
             ) && (epoch.unconfirmed.is_none() || epoch.is_full)
         };
-        let ends = !self.is_closing(raft)
-            && matches!(&self.state, ConsumerEpochState::Active(epoch) if is_over(epoch));
+        let ends =
+            !self.is_closing() && matches!(&self.state, ConsumerEpochState::Active(epoch) if is_over(epoch));
         if ends {
             self.end(outputs);
         }
@@ -343,7 +324,7 @@ impl ConsumerEpochManager {
         {
             self.end(outputs);
         }
-        if !self.is_closing(raft) {
+        if !self.is_closing() {
             self.load(now, raft, expiry, outputs);
         }
         let ConsumerEpochState::Active(epoch) = &mut self.state else {
@@ -375,7 +356,7 @@ impl ConsumerEpochManager {
                 epoch.unconfirmed = None;
                 send(ConsumersControl::Committed, outputs);
             }
-            Some(UnconfirmedConsumerCheckpoint::HeldExpiry(..)) if expiry.is_blocked() => {
+            Some(UnconfirmedConsumerCheckpoint::HeldExpiry(record, _)) if !expiry.allows(record) => {
                 epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::DecidedExpiry);
                 return true;
             }
@@ -430,7 +411,7 @@ impl ConsumerEpochManager {
                 unconfirmed: None,
                 is_full: false,
                 time_sent_at: None,
-                gate: FeatureGate::Closed,
+                corrections: Arc::default(),
                 next_delay_check: now,
                 has_delays: false,
                 expiry_reviews: ExpiryReviewExchange::default(),

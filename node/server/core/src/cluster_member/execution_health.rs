@@ -45,7 +45,7 @@ struct ExecutorStallTracker {
 struct ExecutionHealthInputs<'a> {
     connected: bool,
     progress: ReplicatorProgress,
-    /// `None` until the replicator has reported it, and for replicators of old versions.
+    /// `None` until the replicator has reported it.
     executor: Option<&'a ExecutorStatus>,
     /// Present where only the leader's replicator executes.
     leader_only: Option<LeaderOnlyExecution>,

@@ -4,18 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::feature_gate::{FeatureGateBlocker, FeatureGateState};
+use raftlog_application::feature_gate::FeatureGateState;
 use raftlog_application::{RaftReplica, STEP_MAX};
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, ExpiryObstacleKind};
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
-use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule};
+use raftlog_replicate_log::expiry::{
+    ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule, ExpiryRules,
+};
+use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;
-use crate::api::{EventStoreObstacle, ExpiryPolicy, NodeOutput, ToReplicator};
+use crate::api::{ExpiryPolicy, FeatureObstacle, NodeOutput, ToReplicator};
 use crate::notice::NodeDiagnosticNotice;
 
 /// Reviews are at most this far apart, because they also refresh the status.
@@ -36,6 +38,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 pub(crate) struct ExpirySupervisor {
     policy: ExpiryPolicy,
+    /// Why `--expire-file` cannot be used.
+    file_problem: Option<String>,
     /// The end of the grace period after the start of this node, or after the last jump of the log time.
     waits_until: MonotonicTime,
     /// How far the log time was ahead of the monotonic clock, in microseconds.
@@ -101,6 +105,7 @@ impl ExpirySupervisor {
         Self {
             waits_until: now + policy.grace,
             policy,
+            file_problem: None,
             time_offset: None,
             leads_since: None,
             next_check: now,
@@ -132,12 +137,13 @@ impl ExpirySupervisor {
     fn needs_reviews(&self, raft: &RaftReplica) -> bool {
         let may_have_cutoffs = raft.log().replicated_state().feature_gate == FeatureGateState::Used
             || !self.member_cutoffs.is_empty();
-        (may_have_cutoffs || !self.policy.rules.is_empty())
-            && raft.committed_feature_level() >= FeatureLevel::EXPIRY
+        may_have_cutoffs || !self.policy.rules.is_empty()
     }
 
-    pub(super) fn is_blocked(&self) -> bool {
-        self.is_blocked
+    /// Whether a proposal may be appended. The rules may have changed since its review.
+    pub(super) fn allows(&self, proposal: &ExpiryRecord) -> bool {
+        let is_current = |rule: &ExpiryRule| self.policy.rules.iter().any(|own| own == rule);
+        !self.is_blocked && proposal.rules.iter().all(|announced| is_current(&announced.rule))
     }
 
     /// Whether a checkpoint is appended although space is short. The replicator then sends only those that a cutoff waits for.
@@ -190,6 +196,7 @@ impl ExpirySupervisor {
             rules: self.policy.rules.clone(),
             grace: self.policy.grace,
             time: raft.next_time(now),
+            corrections: raft.clock_corrections(now),
             wait,
             commit,
             later_record: raft
@@ -200,6 +207,7 @@ impl ExpirySupervisor {
                 .cloned(),
             member_cutoffs: self.member_cutoffs.limited_to(raft.log().committed_operations()),
             is_blocked: self.is_blocked,
+            ..ExpiryReviewRequest::default()
         }
     }
 
@@ -226,17 +234,38 @@ fn obstacle(kind: ExpiryObstacleKind, message: String) -> v1::ExpiryObstacle {
     }
 }
 
-fn not_an_event_store(why: EventStoreObstacle) -> v1::ExpiryObstacle {
-    let kind = match why {
-        EventStoreObstacle::DropsOperations(_) | EventStoreObstacle::HasExecutor(_) => {
-            ExpiryObstacleKind::NoEventStore
-        }
-        EventStoreObstacle::NotReported(_) => ExpiryObstacleKind::NoReplicator,
-    };
-    obstacle(kind, why.message("expiry"))
+impl From<FeatureObstacle> for v1::ExpiryObstacle {
+    fn from(why: FeatureObstacle) -> Self {
+        let kind = match why {
+            FeatureObstacle::HasCap(_)
+            | FeatureObstacle::EarlierVersionDrops(_)
+            | FeatureObstacle::ExecutorKeepsData(_)
+            | FeatureObstacle::EarlierVersionHasExecutor(_) => ExpiryObstacleKind::NoEventStore,
+            FeatureObstacle::LevelTooLow { .. } => ExpiryObstacleKind::FeatureLevel,
+            FeatureObstacle::NotReported(_) => ExpiryObstacleKind::NoReplicator,
+        };
+        obstacle(kind, why.message("expiry"))
+    }
+}
+
+/// Whether these are the results of a review of exactly these rules.
+fn describes(prefixes: &[v1::PrefixExpiry], rules: &ExpiryRules) -> bool {
+    let has_own_rule =
+        |it: &&v1::PrefixExpiry| !it.rule.is_empty() && !it.prefix.starts_with(SCHEDULE_PREFIX);
+    prefixes
+        .iter()
+        .filter(has_own_rule)
+        .map(|it| &it.rule)
+        .eq(&rules.texts())
 }
 
 impl JoinedNodeCore {
+    /// See [`NodeInput::ExpiryRules`](crate::NodeInput::ExpiryRules).
+    pub(crate) fn set_expiry_rules(&mut self, rules: Result<ExpiryRules, String>) {
+        self.expiry.file_problem = rules.as_ref().err().cloned();
+        self.expiry.policy.rules = rules.unwrap_or_default();
+    }
+
     pub(super) fn supervise_expiry(&mut self, now: MonotonicTime) {
         let leads = self.raft.is_leader();
         let feed = &self.replicator.feed;
@@ -263,7 +292,7 @@ impl JoinedNodeCore {
         let progress = feed.reported_progress();
         let is_full = progress.disk_full || self.raft.disk_full();
         let has_started = feed.is_fed() || feed.copying().is_some();
-        if !is_full || !has_started || feed.replicator_level() < Some(FeatureLevel::EXPIRY) {
+        if !is_full || !has_started || !feed.has_position() {
             return;
         }
         let mut known = self.expiry.member_cutoffs.clone();
@@ -282,35 +311,25 @@ impl JoinedNodeCore {
 
     /// Why this leader may append no `$expire` operation.
     fn expiry_obstacle(&self, now: MonotonicTime) -> Option<v1::ExpiryObstacle> {
-        let event_store = self
-            .event_store_obstacle(now)
-            .or_else(|| self.member_to_await(now));
-        if let None | Some(EventStoreObstacle::NotReported(_)) = event_store
-            && let Some(blocker) = self.raft.feature_gate_blocker(now)
-        {
-            let kind = match blocker {
-                FeatureGateBlocker::Level => ExpiryObstacleKind::FeatureLevel,
-                FeatureGateBlocker::OldArchiver { .. } => ExpiryObstacleKind::OldArchiver,
-            };
-            return Some(obstacle(kind, blocker.to_string()));
-        }
         let is_stuck =
             self.replicator.epochs.holds_checkpoint() && !self.expiry.has_reserve_for_checkpoints(&self.raft);
         if is_stuck || self.expiry.record_bytes >= RECORD_BYTES_MAX {
             let message = "the disks are full, and expiry has used its part of their reserves: enlarge the volumes, or free space on them";
             return Some(obstacle(ExpiryObstacleKind::ReserveUsed, message.to_owned()));
         }
-        event_store.map(not_an_event_store)
+        self.schedule_and_expiry_obstacle(now)
+            .or_else(|| self.member_to_await(now))
+            .map(Into::into)
     }
 
-    /// A new leader gives all members time to say that they are no event store. It would otherwise act on the word of the first quorum.
-    fn member_to_await(&self, now: MonotonicTime) -> Option<EventStoreObstacle> {
+    /// A new leader gives all members time to report their settings. It would otherwise act on the word of the first quorum.
+    fn member_to_await(&self, now: MonotonicTime) -> Option<FeatureObstacle> {
         let until = self.expiry.leads_since.unwrap_or(now) + self.raft.config().election_timeout_max;
         let (member, _) = self
             .raft
             .progress()
             .find(|(_, progress)| progress.reported.replicator_level.is_none())?;
-        (now < until).then(|| EventStoreObstacle::NotReported(self.membership.node_of(member)))
+        (now < until).then(|| FeatureObstacle::NotReported(self.membership.node_of(member)))
     }
 
     pub(super) fn expiry_status(&self, now: MonotonicTime) -> Option<v1::ExpiryStatus> {
@@ -320,14 +339,16 @@ impl JoinedNodeCore {
             .epochs
             .expiry_reviews()
             .map(|reviews| reviews.prefixes.clone())
+            .filter(|prefixes| describes(prefixes, rules))
             .unwrap_or_default();
-        if rules.is_empty() && prefixes.is_empty() {
+        let file_problem = self.expiry.file_problem.clone();
+        if rules.is_empty() && prefixes.is_empty() && file_problem.is_none() {
             return None;
         }
         let unreported = || {
             prefixes
                 .is_empty()
-                .then(|| not_an_event_store(EventStoreObstacle::NotReported(self.raft.config().node)))
+                .then(|| FeatureObstacle::NotReported(self.raft.config().node).into())
         };
         let applies_rules = self.raft.is_leader() && !rules.is_empty();
         Some(v1::ExpiryStatus {
@@ -335,7 +356,8 @@ impl JoinedNodeCore {
             grace_milliseconds: u64::try_from(grace.as_millis()).unwrap_or(u64::MAX),
             obstacle: applies_rules
                 .then(|| self.expiry_obstacle(now).or_else(unreported))
-                .flatten(),
+                .flatten()
+                .or(file_problem.map(|why| obstacle(ExpiryObstacleKind::Unspecified, why))),
             prefixes,
         })
     }

@@ -11,13 +11,11 @@ use raftlog_raft::ids::{NodeNumber, RequestId};
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;
-use super::epochs::{has_consumers, stores_leases};
+use super::epochs::has_consumers;
 use crate::api::NodeOutput;
 
 /// A transfer of leadership waits at most this long for the last checkpoint of consumers.
 pub const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// It waits only this long at feature levels that store no leases.
-const WAIT_WITHOUT_LEASES_MAX: Duration = Duration::from_millis(100);
 /// Consumers wait this long for a replicator that has gone without a last checkpoint, because it may be restarting. The stream to a
 /// replicator that hangs breaks within four more seconds, so deliveries go on within ten.
 const REPLICATOR_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -46,8 +44,7 @@ impl JoinedNodeCore {
     ) {
         let request = Some(LeaderTransferRequest { id, target });
         // A node that stops stores the leases even without a successor, for its own next start.
-        let needs_handover =
-            self.raft.can_transfer_to(target) || self.replicator.epochs.is_closing(&self.raft);
+        let needs_handover = self.raft.can_transfer_to(target) || self.replicator.epochs.is_closing();
         match &mut self.handover {
             Some(handover) if handover.request.is_none() => handover.request = request,
             Some(_) => outputs.push(self.transfer_response(id, Err(LeadershipTransferRejection::Busy))),
@@ -74,8 +71,7 @@ impl JoinedNodeCore {
             link.reconnect_deadline.min(now + REPLICATOR_WAIT_MAX)
         };
         let has_consumers = has_consumers(&self.raft);
-        let has_leases_to_store = has_consumers && stores_leases(&self.raft);
-        self.raft.set_prepares_transfers(has_leases_to_store);
+        self.raft.set_prepares_transfers(has_consumers);
         if has_consumers && now >= link.reconnect_deadline {
             self.raft.transfer_leadership_for_replicator(now);
         }
@@ -87,7 +83,7 @@ impl JoinedNodeCore {
         if self.handover.is_none() && self.raft.has_planned_transfer() {
             self.begin_handover(now, None, outputs);
         }
-        let awaits = self.replicator.epochs.awaits_last_checkpoint(&self.raft);
+        let awaits = self.replicator.epochs.awaits_last_checkpoint();
         let Some(handover) = self.handover.take_if(|it| !awaits || now >= it.until) else {
             return false;
         };
@@ -108,12 +104,7 @@ impl JoinedNodeCore {
         self.replicator
             .epochs
             .request_last_checkpoint(&self.raft, outputs);
-        let wait = if stores_leases(&self.raft) {
-            HANDOVER_WAIT_MAX
-        } else {
-            WAIT_WITHOUT_LEASES_MAX
-        };
-        let until = now + wait;
+        let until = now + HANDOVER_WAIT_MAX;
         self.handover = Some(PendingLeaderTransfer { request, until });
     }
 }

@@ -1,5 +1,5 @@
-//! A member with `retain_all`. It compacts its log in memory as usual, so that its memory and the time of its next start stay bounded.
-//! The log on disk follows only as far as the history has [moved](super::moved_history).
+//! The log on disk. A node compacts its log in memory by its snapshots, so that its memory and the time of its next start stay bounded.
+//! The log on disk follows as far as the history has [moved](super::moved_history), or at once if the member keeps no history.
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::LogIndex;
@@ -15,9 +15,6 @@ impl JoinedNodeCore {
     /// Has the log verify the entries that this start of the node has skipped, and lets the next start skip those that a snapshot covers.
     pub(super) fn retain_history(&mut self, store: &mut NodeStorage) {
         store.wal.verify_in_background();
-        if !self.raft.config().retain_all {
-            return;
-        }
         self.compact_moved_entries(store);
         let start = store.history_start(self.raft.log());
         self.raft.set_history_start(start);
@@ -102,8 +99,8 @@ impl JoinedNodeCore {
                  replicator's directory back; if neither exists, see 'raftctl explain'"
             )),
             HistoryState::Lacking => Some(
-                "its replicator lacks the beginning of the history, or runs without --retain-all: if 'raftctl status' shows another \
-                 member with the whole history, start the replicator with --retain-all and an empty directory, and keep the old one"
+                "its replicator lacks the beginning of the history: if 'raftctl status' shows another member with the whole history, \
+                 start the replicator with an empty directory, and keep the old one"
                     .to_owned(),
             ),
             HistoryState::NotKept | HistoryState::InLog | HistoryState::InReplicator | HistoryState::Unknown | HistoryState::Damaged => None,

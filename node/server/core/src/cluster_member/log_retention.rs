@@ -1,6 +1,6 @@
 //! Keeps the log within its budget: compacts it up to a snapshot that members which catch up can do without, requests the leader's snapshot
-//! if the replicator does not execute, and rejects submissions when nothing more can be compacted. With `retain_all`, compacted
-//! entries stay on disk until the replicator keeps their operations, and no longer count.
+//! if the replicator does not execute, and rejects submissions when nothing more can be compacted. Compacted entries may stay on
+//! disk until the replicator keeps their operations, and no longer count.
 
 use std::time::Duration;
 
@@ -172,20 +172,13 @@ impl JoinedNodeCore {
             return;
         }
         let Ok(base) = contents::base(target) else { return };
-        // Without `retain_all`, the log on disk goes together with the log in memory.
-        if !self.raft.config().retain_all && !self.may_discard(base.operation_index, store) {
-            return;
-        }
         let left_behind = self.catching_up.members_before(index);
         if !left_behind.is_empty() {
             outputs.push(self.lagging_members_notice(&left_behind));
         }
 
         self.raft.compact_to(base);
-        if !self.raft.config().retain_all {
-            plant!(CompactedBeyondSnapshot, let index = held);
-            store.wal.compact(index);
-        }
+        plant!(CompactedBeyondSnapshot, store.wal.compact(held));
         self.log_retention.size.compact(index);
         if self.replicator.feed.executed().is_some() {
             self.report_compacted(outputs);
@@ -247,10 +240,10 @@ impl JoinedNodeCore {
         let grace_ends = *self.log_retention.grace_ends.get_or_insert(now + grace);
         let is_in_grace = now < grace_ends;
         let executes_all = self.replicator.feed.executes_all();
-        let retains_all = self.raft.config().retain_all;
+        let keeps_history = self.policy.keeps_history();
         self.raft
-            .set_executes_all(executes_all == Some(true) && !retains_all);
-        let takes_snapshot = !executes_all.unwrap_or(is_in_grace) || retains_all;
+            .set_executes_all(executes_all == Some(true) && !keeps_history);
+        let takes_snapshot = !executes_all.unwrap_or(is_in_grace) || keeps_history;
         let is_nearly_full = self.log_retention.is_nearly_full();
         let is_needed = is_nearly_full && takes_snapshot || self.replicator.feed.waits_for_snapshot();
         // Without a request, the leader still has to learn that it should stop appending checkpoints.

@@ -7,8 +7,11 @@ mod erasure;
 mod execution_health;
 mod execution_mark;
 mod expiry;
+mod features;
 mod handover;
 mod history;
+mod history_policy;
+mod history_start;
 mod log_retention;
 mod machine_health;
 mod membership;
@@ -50,6 +53,7 @@ use catching_up::FollowerCatchUpTracker;
 pub(super) use expiry::ExpirySupervisor;
 pub use handover::HANDOVER_WAIT_MAX;
 use handover::PendingLeaderTransfer;
+pub(super) use history_policy::HistoryPolicy;
 use log_retention::LogRetention;
 use membership::MembershipState;
 use queries::StateMachineQueryTracker;
@@ -72,6 +76,7 @@ pub(super) struct JoinedNodeCore {
     replicator: ReplicatorConnectionState,
     handover: Option<PendingLeaderTransfer>,
     queries: StateMachineQueryTracker,
+    policy: HistoryPolicy,
     /// As of the last flush.
     history: HistoryState,
     /// The node is removing the data of the erasures up to this index.
@@ -90,6 +95,7 @@ pub(super) struct MemberInitialState {
     /// Some configuration in the log has listed this member.
     pub(super) was_listed: bool,
     pub(super) removal: MemberRemovalState,
+    pub(super) policy: HistoryPolicy,
     /// Appends that the log took before the first append of consensus.
     pub(super) earlier_appends: u64,
     pub(super) log_budget: LogSizeBudget,
@@ -99,21 +105,23 @@ pub(super) struct MemberInitialState {
 }
 
 impl JoinedNodeCore {
-    pub(super) fn new(raft: RaftReplica, parts: MemberInitialState) -> Self {
+    pub(super) fn new(mut raft: RaftReplica, parts: MemberInitialState) -> Self {
         let MemberInitialState {
             cluster,
             bootstrap,
             was_listed,
             removal,
+            policy,
             earlier_appends,
             log_budget,
             log_size,
             snapshot_builder,
             expiry,
         } = parts;
+        raft.set_keeps_history(policy.keeps_history());
         let mut replicator = ReplicatorConnectionState::new(cluster);
         // A member that formed the cluster has its own snapshots, or that of a restore.
-        if raft.config().retain_all && bootstrap.member(raft.id()).is_none() {
+        if bootstrap.member(raft.id()).is_none() {
             replicator.feed.expect_leaders_snapshot();
         }
         Self {
@@ -127,6 +135,7 @@ impl JoinedNodeCore {
             replicator,
             handover: None,
             queries: StateMachineQueryTracker::default(),
+            policy,
             history: HistoryState::NotKept,
             erasing: None,
             expiry,
@@ -304,6 +313,8 @@ impl JoinedNodeCore {
             .set_replicator_level(now, self.replicator.feed.replicator_level());
         self.report_disk_space(now, store);
         self.report_consumers(now);
+        self.follow_policy(store);
+        self.begin_history_later(now, store, outputs);
         self.record_history_start(store);
         self.resume_deferred_install(now, store, outputs)?;
         if self.retry_full_disk == MonotonicTime::NEVER {
@@ -353,7 +364,6 @@ impl JoinedNodeCore {
             self.wal_io.repair(&mut store.wal);
         }
         has_more |= self.poll_transfers(now, store, outputs)?;
-        has_more |= self.raft.store_archiver_call(now);
         has_more |= self.poll_feed(now, store, outputs);
         has_more |= self.replicator.poll_mark(now, &mut self.raft);
         // Outputs come before the tick, because an output also tells the state machine the time.

@@ -1,4 +1,4 @@
-//! From feature level 5 on, a member with `retain_all` *moves* its history: the replicator has the only copy of old operations.
+//! From feature level 5 on, a member that keeps its history *moves* it: the replicator has the only copy of old operations.
 //!
 //! No member has a gap. The node discards or skips an operation only once its own replicator has fsynced it, and has promised to keep
 //! everything. So whatever a member has acknowledged is on its disks, and the argument of Raft covers the history too. The two gates are
@@ -7,14 +7,14 @@
 use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::log::RaftLogState as _;
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
-use raftlog_replicate_log::CopiedOperations;
+use raftlog_replicate_log::{CopiedOperations, OperationPosition};
 use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::JoinedNodeCore;
 use crate::api::{HistoryOffer, HistoryState, NodeOutput};
-use crate::history_file::RetainedHistoryStart;
 use crate::snapshot::contents::{self, SnapshotContentsInfo};
 use crate::snapshot::gate::SnapshotInstallPrecondition;
 use crate::store::NodeStorage;
@@ -22,15 +22,15 @@ use crate::store::NodeStorage;
 /// A leader's snapshot that would skip operations. It outlasts the transfer, so that a copy goes on without a leader.
 #[derive(Debug)]
 pub(super) struct DeferredSnapshotInstall {
-    entry: LogPosition,
-    pub(super) operation: OperationIndex,
+    pub(super) entry: LogPosition,
+    pub(super) position: OperationPosition,
     pub(super) offer: Option<Box<HistoryOffer>>,
     /// The commit index at the time of the offer. Once it moves, the snapshot is installed, or another leader sends entries.
-    commit: LogIndex,
+    pub(super) commit: LogIndex,
 }
 
 impl JoinedNodeCore {
-    fn offer(&self) -> Option<&HistoryOffer> {
+    pub(super) fn offer(&self) -> Option<&HistoryOffer> {
         self.transfers.deferred_install.as_ref()?.offer.as_deref()
     }
 
@@ -48,6 +48,7 @@ impl JoinedNodeCore {
             configuration: state.configuration.clone(),
             parent: state.parent,
             executed_by_parent: state.executed_by_parent(),
+            feature_level: self.raft.log().state().committed_feature_level(),
         }))
     }
 
@@ -63,7 +64,7 @@ impl JoinedNodeCore {
             .filter(|_| !self.raft.holds(entry));
         self.transfers.deferred_install = skipping.map(|contents| DeferredSnapshotInstall {
             entry,
-            operation: contents.position.index,
+            position: contents.position,
             offer,
             commit: self.raft.commit(),
         });
@@ -76,15 +77,25 @@ impl JoinedNodeCore {
         store: &NodeStorage,
     ) -> SnapshotInstallPrecondition {
         let offer = offer.or(self.offer());
-        let will_move =
-            offer.is_some() && self.raft.config().retain_all && !self.replicator.feed.drops_history();
-        if !will_move && store.history.stored().is_none() && !store.history.is_changing() {
+        if !self.copies_before_snapshot(offer)
+            && store.history.stored().is_none()
+            && !store.history.is_changing()
+        {
             return SnapshotInstallPrecondition::Log;
         }
+        // Other members may have older operations than the leader.
+        let binding = offer.filter(|_| !self.may_begin_later(offer));
         SnapshotInstallPrecondition::Replicator {
             kept_through: self.kept_through(store),
-            offered_after: offer.map_or(OperationIndex(0), |offer| offer.start.position.index),
+            offered_after: binding.map_or(OperationIndex(0), |offer| offer.start.position.index),
         }
+    }
+
+    /// Whether a member whose history has not moved yet copies the operations that a snapshot with this offer would skip.
+    pub(super) fn copies_before_snapshot(&self, offer: Option<&HistoryOffer>) -> bool {
+        // Without an offer, only the snapshot tells that a replicator belongs to the cluster that this one was recovered from.
+        let tries_without_offer = self.may_begin_later(None) && !self.replicator.feed.is_unusable();
+        self.policy.keeps_history() && (offer.or(self.offer()).is_some() || tries_without_offer)
     }
 
     /// The replicator has the member's history up to this operation on its disk.
@@ -101,7 +112,7 @@ impl JoinedNodeCore {
     /// Whether the log on disk may be compacted up to this operation.
     pub(super) fn may_discard(&self, operation: OperationIndex, store: &NodeStorage) -> bool {
         if store.history.stored().is_none() {
-            return !self.raft.config().retain_all;
+            return !self.policy.keeps_history();
         }
         plant!(CompactedBeforeKept, return true);
         let damaged = self
@@ -113,47 +124,6 @@ impl JoinedNodeCore {
         let has_intact_copy =
             damaged.is_some_and(|chunk| chunk.last > self.raft.history_start().operation_index);
         Some(operation) <= self.kept_through(store) && !has_intact_copy
-    }
-
-    /// Records that the history moves, once the node has operations to discard or to skip. Removes the record if neither process keeps the
-    /// history.
-    pub(super) fn record_history_start(&mut self, store: &mut NodeStorage) {
-        let is_under_way = self.transfers.receiver.is_in_progress();
-        self.transfers
-            .deferred_install
-            .take_if(|awaited| awaited.commit != self.raft.commit() && !is_under_way);
-        if self.raft.config().retain_all {
-            if let Some(start) = self.wanted_start(store)
-                && self.replicator.feed.kept_after(start.position.index).is_some()
-            {
-                store.history.set(Some(start));
-            }
-        } else if self.replicator.feed.drops_history() {
-            store.history.set(None);
-        }
-        self.raft
-            .set_history_moved(store.history.stored().map(|start| start.entry));
-    }
-
-    /// The start to record; `None` while there is no reason to move the history.
-    fn wanted_start(&self, store: &NodeStorage) -> Option<RetainedHistoryStart> {
-        let own = store.history.stored().or_else(|| store.start_of_log())?;
-        match &self.transfers.deferred_install {
-            Some(DeferredSnapshotInstall {
-                entry,
-                offer: Some(offer),
-                ..
-            }) => {
-                // The leader has made sure that no voter has an older history.
-                let has_nothing_to_lose = !self.raft.leaves_gap(*entry);
-                Some(if has_nothing_to_lose && offer.start.entry > own.entry {
-                    offer.start
-                } else {
-                    own
-                })
-            }
-            _ => (self.raft.log().base().position.index > own.entry).then_some(own),
-        }
     }
 
     /// The members to copy from. The leader comes last, because it has the most other work.
@@ -171,7 +141,7 @@ impl JoinedNodeCore {
         // A member that lags would bring back data that this member has reported as erased.
         let obeys = operations.source_commit >= self.erasing.unwrap_or(store.erased_through());
         plant!(ErasedDataCopiedBack, let obeys = true);
-        let operations = if obeys {
+        let operations = if obeys || operations.refusal.is_some() {
             operations
         } else {
             CopiedOperations::default()
@@ -197,12 +167,12 @@ impl JoinedNodeCore {
     fn history_state(&self, store: &NodeStorage) -> HistoryState {
         let feed = &self.replicator.feed;
         let Some(start) = store.history.stored() else {
-            if !self.raft.config().retain_all {
+            if !self.policy.keeps_history() {
                 return HistoryState::NotKept;
             }
-            let must_move = self.offer().and_then(|_| self.wanted_start(store));
+            let must_move = self.offer().and_then(|_| store.start_of_log());
             let cannot_move = must_move.is_some_and(|start| feed.begins_later_than(start.position.index));
-            return if cannot_move {
+            return if cannot_move && self.policy.retain_all {
                 HistoryState::Lacking
             } else {
                 HistoryState::InLog
@@ -211,7 +181,7 @@ impl JoinedNodeCore {
         if let Some(copying) = feed.copying() {
             return copying;
         }
-        if feed.gap().is_some() || feed.drops_history() || feed.begins_later_than(start.position.index) {
+        if feed.gap().is_some() || feed.begins_later_than(start.position.index) {
             return HistoryState::Lacking;
         }
         match feed.kept_after(start.position.index) {
@@ -220,21 +190,6 @@ impl JoinedNodeCore {
                 HistoryState::InReplicator
             }
             _ => HistoryState::Unknown,
-        }
-    }
-
-    /// See [`NodeInput::AcceptHistoryLoss`](crate::NodeInput::AcceptHistoryLoss).
-    pub(crate) fn accept_history_loss(&mut self, store: &mut NodeStorage, outputs: &mut Vec<NodeOutput>) {
-        let is_lost = matches!(
-            self.history,
-            HistoryState::Lacking | HistoryState::Copying { is_stalled: true, .. }
-        );
-        if is_lost && store.history.stored().is_some() && !store.history.is_changing() {
-            store.history.set(None);
-            let first = self.raft.history_start().operation_index + 1;
-            outputs.push(self.notice(format!(
-                "keeps all operations from index {first} on: an administrator has given up earlier operations"
-            )));
         }
     }
 }

@@ -1,10 +1,11 @@
 //! A new member that keeps its whole log gets entries instead of a snapshot. It requests the leader's newest snapshot as well, for its
 //! state machine. The leader offers that once the member has caught up, or says that it has none.
+//!
+//! A member whose state machine has met a copied hole does the same, until it has a snapshot that covers the hole.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::snapshots::{SnapshotChecksum, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
@@ -12,15 +13,15 @@ use raftlog_time::MonotonicTime;
 use super::JoinedNodeCore;
 use crate::store::NodeStorage;
 
-/// A leader of version 0.2.0 does not respond unless it has compacted its log. A member waits this long while it may have such a leader.
-const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after an offer that was too old. The request has made the leader take a newer snapshot.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The request of a new member.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct NewestSnapshotRequest {
     /// The last entry of the snapshot that the leader has offered last; 0 if it has none.
     pub(super) offered: Option<LogIndex>,
-    expires_at: MonotonicTime,
+    not_before: MonotonicTime,
 }
 
 /// The offer of a leader that has no snapshot.
@@ -36,31 +37,32 @@ pub(super) fn no_snapshot() -> StoredSnapshotManifest {
 impl JoinedNodeCore {
     /// Continues the request while a state machine waits for it. Returns whether to ask the leader now.
     pub(super) fn requests_newest_snapshot(&mut self, now: MonotonicTime, store: &NodeStorage) -> bool {
+        let expired = self.replicator.feed.expired_operation();
+        // Without any state in its snapshots, the cluster got its state machine after the hole, and no snapshot will help.
+        let is_too_old = self
+            .state_snapshot(store)
+            .is_some_and(|index| Some(index) < expired);
         let raft = &self.raft;
         if raft.configuration().member(raft.id()).is_none() {
             // This member is still copying the log, and has not reached the configuration that lists it.
             return false;
         }
-        let expires_at = now + OFFER_TIMEOUT;
-        let request = self.transfers.newest.get_or_insert(NewestSnapshotRequest {
-            offered: None,
-            expires_at,
-        });
+        let request = self.transfers.newest.get_or_insert_default();
         let receiver = &self.transfers.receiver;
-        if receiver.is_in_progress()
-            || receiver.has_rejected_gap(raft)
-            || !raft.has_live_leader(now)
-            || raft.feature_level() >= FeatureLevel::CONSUMERS
-        {
-            request.expires_at = expires_at;
-        }
         let (last, index) = store
             .newest_contents()
             .map_or((LogIndex(0), OperationIndex(0)), |(last, contents)| {
                 (last, contents.position.index)
             });
         let has_it = request.offered.is_some_and(|offered| offered <= last) && !receiver.is_in_progress();
-        let is_over = has_it || now >= request.expires_at || raft.is_leader();
+        if is_too_old {
+            if has_it {
+                request.offered = None;
+                request.not_before = now + RETRY_DELAY;
+            }
+            return now >= request.not_before && !raft.is_leader();
+        }
+        let is_over = has_it || raft.is_leader();
         if is_over {
             self.transfers.newest = None;
             self.replicator.feed.newest_snapshot_known(index);

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::RaftReplica;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
+use raftlog_raft::message::ReportedExecutor;
 use raftlog_time::MonotonicTime;
 
 use super::commit_throttle::CommitNotificationThrottle;
@@ -45,8 +45,6 @@ pub(super) struct ReplicatorConnectionState {
     retroactive_outputs: ReplayEmittedOutputDetector,
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
-    /// The replicator on this stream was sent [`ToReplicator::RejectOldArchivers`].
-    rejects_old_archivers: bool,
     /// When the next execution mark may be appended.
     pub(super) next_mark: MonotonicTime,
     /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `NodeInput::Tick`.
@@ -68,7 +66,6 @@ impl ReplicatorConnectionState {
             machine: StateMachineMonitor::default(),
             retroactive_outputs: ReplayEmittedOutputDetector::default(),
             has_saved_state: false,
-            rejects_old_archivers: false,
             next_mark: MonotonicTime::default(),
             next_tick: MonotonicTime::NEVER,
             reconnect_deadline: MonotonicTime::NEVER,
@@ -91,17 +88,6 @@ impl ReplicatorConnectionState {
     /// Takes the response of consensus to a read. Returns its output, unless the read is that of a query.
     pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<NodeOutput> {
         self.reads.read_ready(id, index)
-    }
-
-    /// This has to precede the feed, so that the watch of an old archiver ends before any operation after the first use of level 6.
-    fn reject_old_archivers_when_due(&mut self, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
-        if !self.rejects_old_archivers
-            && raft.log().state().rejects_old_archivers()
-            && self.feed.replicator_level() >= Some(FeatureLevel::EXPIRY)
-        {
-            self.rejects_old_archivers = true;
-            outputs.push(NodeOutput::Replicator(ToReplicator::RejectOldArchivers));
-        }
     }
 
     /// Whether a client reads at the replicator, which does not know yet that the read index is committed.
@@ -169,7 +155,6 @@ impl JoinedNodeCore {
             ReplicatorStreamEvent::Opened => {
                 self.replicator.feed.opened();
                 self.expiry.stream_opened();
-                self.replicator.rejects_old_archivers = false;
                 self.replicator.epochs.stream_ended();
                 self.replicator.output_fetcher.stream_opened();
             }
@@ -179,6 +164,7 @@ impl JoinedNodeCore {
             ReplicatorStreamEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
             ReplicatorStreamEvent::Compared(compared) => self.replicator.machine.verdict = compared,
             ReplicatorStreamEvent::MemberCutoffs(cutoffs) => self.expiry.member_reported(&cutoffs),
+            ReplicatorStreamEvent::OtherVersion(mismatch) => self.replicator.feed.met_other_version(mismatch),
             ReplicatorStreamEvent::Closed => {
                 self.raft.set_watched(false);
                 self.replicator.feed.closed();
@@ -197,13 +183,17 @@ impl JoinedNodeCore {
         outputs: &mut Vec<NodeOutput>,
     ) {
         match message {
-            FromReplicator::Position(mut position) => {
-                // The replicator's promise to keep all operations holds until neither process has `retain_all`.
-                position.retain_all |= position.has_promised && self.raft.config().retain_all;
+            FromReplicator::Position(position) => {
+                let is_own = self.replicator.feed.is_own_cluster(&position, self.parent());
+                if is_own {
+                    self.policy.has_cap = position.cap.is_some();
+                }
                 self.replicator
                     .retroactive_outputs
                     .replicator_connected(position.commit.index);
-                self.replicator.feed.position(position);
+                self.replicator
+                    .feed
+                    .position(position, is_own && self.policy.keeps_history());
             }
             FromReplicator::Progress(progress) => {
                 let link = &mut self.replicator;
@@ -215,7 +205,7 @@ impl JoinedNodeCore {
                 );
             }
             FromReplicator::Executor(status) => {
-                self.raft.set_has_executor(status.kind != "none");
+                self.raft.set_executor(ReportedExecutor::of_kind(&status.kind));
                 self.replicator.feed.executor(Arc::from(status));
             }
             FromReplicator::Parking(report) => {
@@ -292,14 +282,15 @@ impl JoinedNodeCore {
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) -> bool {
-        self.replicator.reject_old_archivers_when_due(&self.raft, outputs);
         let awaited = self.transfers.deferred_install.as_ref();
         let view = ReplicatorSenderContext {
             history: &ReplicatorSenderHistoryContext {
-                retain_all: self.raft.config().retain_all,
+                retain_all: self.policy.retain_all,
+                may_begin_later: self.may_begin_later(None),
+                has_joined: self.bootstrap().member(self.raft.id()).is_none(),
                 moved_after: store.history.stored().map(|start| start.position),
                 is_changing: store.history.is_changing(),
-                awaited: awaited.map(|awaited| awaited.operation),
+                awaited: awaited.map(|awaited| awaited.position.index),
                 offer: awaited.and_then(|awaited| awaited.offer.as_deref()),
             },
             snapshot: store.newest_contents(),
@@ -372,7 +363,7 @@ impl JoinedNodeCore {
         let has_space = self.log_retention.has_space_for_checkpoints();
         let has_appended = epochs.poll(now, &mut self.raft, has_space, &mut self.expiry, outputs);
         let is_leaving = self.handover.is_some() || self.raft.is_transferring();
-        let has_ended = !is_leaving && epochs.end_after_failed_transfer(&self.raft, outputs);
+        let has_ended = !is_leaving && epochs.end_after_failed_transfer(outputs);
         self.poll_handover(now, outputs) || has_appended || has_ended
     }
 

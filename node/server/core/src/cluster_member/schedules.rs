@@ -22,8 +22,8 @@ const NOT_INDEXED: &str =
 const UNREADABLE: &str =
     "the leader's replicator cannot read an operation: see its log, and transfer leadership";
 const BLOCKED: &str = "the leader cannot append now: check the members' disks, and that a majority keeps up";
-const NOT_RETAINED: &str = "the leader's replicator drops old operations, and a schedule whose setting is dropped never fires: give \
-                            --retain-all to all nodes and replicators, and set missing schedules again";
+const HAS_CAP: &str = "the leader's replicator has a cap, and a schedule whose setting it has dropped never fires: start all \
+                       replicators without a cap, and set missing schedules again";
 
 #[derive(Debug, Default)]
 pub(super) struct ScheduleFiringMonitor {
@@ -40,7 +40,7 @@ struct ScheduleWalkReport {
     reached_time: UnixMicros,
     obstacle: ScheduleWalkObstacle,
     /// The replicator drops no operation.
-    retains_all: bool,
+    keeps_history: bool,
     /// Why the node could not append the schedules at `reached_time`.
     rejection: Option<ScheduleFiringOutcome>,
 }
@@ -69,10 +69,10 @@ impl JoinedNodeCore {
         let without_progress = earlier.filter(|report| report.reached_time == reached_time);
         let earlier_rejection = without_progress.and_then(|report| report.rejection);
         let replicator = self.replicator.machine.replicator_status(&self.replicator.feed);
-        if !replicator.retain_all && earlier.is_none_or(|report| report.retains_all) {
+        if !replicator.retain_all && earlier.is_none_or(|report| report.keeps_history) {
             outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
                 node: self.raft.config().node,
-                what: format!("may lose schedules, because {NOT_RETAINED}"),
+                what: format!("may lose schedules, because {HAS_CAP}"),
             }));
         }
         self.replicator.schedules.last_batch = Some(ScheduleWalkReport {
@@ -81,14 +81,16 @@ impl JoinedNodeCore {
             log_time: time,
             reached_time,
             obstacle: batch.obstacle,
-            retains_all: replicator.retain_all,
+            keeps_history: replicator.retain_all,
             rejection: rejection.or(earlier_rejection).filter(|_| settled == 0),
         });
+        let corrections = self.raft.clock_corrections(now);
         let log = self.raft.log();
         let response = ConsumersControl::SchedulesSettled(DueScheduleBatchOutcome {
             settled,
             time,
             last_index: log.operation_index_at(log.last().index),
+            corrections,
         });
         outputs.push(NodeOutput::Replicator(ToReplicator::Consumers(response)));
     }
@@ -131,7 +133,7 @@ impl JoinedNodeCore {
             (ScheduleWalkObstacle::Unreadable, _) => UNREADABLE,
             (_, Some(ScheduleFiringOutcome::Blocked)) => BLOCKED,
             (ScheduleWalkObstacle::NotIndexed, _) | (_, Some(ScheduleFiringOutcome::Outdated)) => NOT_INDEXED,
-            _ if !report.retains_all => NOT_RETAINED,
+            _ if !report.keeps_history => HAS_CAP,
             _ => "",
         };
         Some(v1::ScheduleStatus {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use raftlog_application::feature_gate::FeatureGateState;
 use raftlog_raft::ids::{OperationIndex, RequestId};
-use raftlog_raft::message::NO_SNAPSHOT_HELPS;
+use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
 use raftlog_replicate_log::STATE_HEADER_BYTES;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotStoreEvent};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -119,14 +120,33 @@ impl JoinedNodeCore {
         })
     }
 
-    /// Whether a state machine was added after the newest snapshot. Without the whole history, a new member could not build its state.
+    /// Whether a state machine was added after the newest snapshot. If the history has a later start or holes, a new member could not build
+    /// its state.
     fn lacks_state(&self, store: &NodeStorage) -> bool {
         self.replicator.machine_health().serves_queries()
             && !self.replicator.has_saved_state
-            && !self.raft.config().retain_all
             && store
                 .newest_contents()
                 .is_some_and(|(_, contents)| contents.state_bytes == STATE_HEADER_BYTES as u64)
+    }
+
+    /// The last operation of the newest snapshot, if a state machine can restart from that.
+    pub(super) fn state_snapshot(&self, store: &NodeStorage) -> Option<OperationIndex> {
+        let (_, contents) = store.newest_contents()?;
+        let has_state = contents.state_bytes > STATE_HEADER_BYTES as u64 || self.replicator.has_saved_state;
+        has_state.then_some(contents.position.index)
+    }
+
+    /// Whether expiry calls for a snapshot of the state machine after the one at `covered`. Holes are made only below a snapshot, which has
+    /// to be taken before the disk is full. And a follower that asks for any snapshot may have copied a hole that reaches beyond `covered`.
+    fn expiry_needs_snapshot(&self, covered: OperationIndex) -> bool {
+        let feed = &self.replicator.feed;
+        let may_have_holes = self.raft.log().replicated_state().feature_gate == FeatureGateState::Used;
+        let mut followers = self.raft.progress();
+        let is_requested = may_have_holes
+            && followers.any(|(_, follower)| follower.reported.wants_snapshot_after == Some(ANY_SNAPSHOT));
+        (is_requested || feed.reported_progress().wanted_snapshot > covered)
+            && feed.executed() > Some(covered)
     }
 
     /// Continues the snapshot that is being built, or begins a snapshot. Returns whether entries were read from memory, so that there may
@@ -150,6 +170,13 @@ impl JoinedNodeCore {
         if self.transfers.receiver.is_in_progress() {
             return false;
         }
+        let mut is_for_expiry = false;
+        if self.replicator.machine_health() != StateMachineHealth::NoStateMachine {
+            let covered = self.state_snapshot(store).unwrap_or_default();
+            let announcement = self.replicator.feed.announce_state_snapshot(covered);
+            outputs.extend(announcement.map(NodeOutput::Replicator));
+            is_for_expiry = self.snapshot_builder.has_rested(now) && self.expiry_needs_snapshot(covered);
+        }
         let is_nearly_full = self.log_retention.is_nearly_full();
         let is_needed = is_nearly_full || self.is_snapshot_wanted(now);
         let can_wait = !is_needed && self.log_retention.has_space_for_checkpoints();
@@ -158,6 +185,7 @@ impl JoinedNodeCore {
                 || would_spoil && can_wait,
             is_needed,
             lacks_state: self.lacks_state(store),
+            is_for_expiry,
             moves_history: self.moves_history(store),
             entry_to_erase: self.entry_to_erase(store),
             ..SnapshotBuilderContext::of(

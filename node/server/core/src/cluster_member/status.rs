@@ -8,9 +8,9 @@ use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;
 use crate::api::{
-    AppendConditionStats, ConsumerTableStats, DiskProblems, EventStoreObstacle, IdempotencyKeyStats,
-    LogRetentionStatus, MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary,
-    SessionStats, SnapshotFailure,
+    AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
+    MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary, SessionStats,
+    SnapshotFailure,
 };
 use crate::store::NodeStorage;
 
@@ -33,10 +33,12 @@ impl JoinedNodeCore {
             leader_is_live: raft.has_live_leader(now),
             elected_by: raft.elected_by(),
             feature_level: Some(raft.committed_feature_level()),
-            is_bootstrapping: raft.bootstrap_wait_until(now).is_some(),
+            cluster_feature_level: raft.cluster_feature_level(),
+            lacks_served_level: !raft.has_served_level(),
             configuration: Arc::clone(&self.membership.configuration),
             is_member: raft.committed_configuration().member(raft.id()).is_some(),
             replicator_connected: feed.is_connected(),
+            version_mismatch: feed.version_mismatch().cloned(),
             machine_health: self.replicator.machine_health(),
             disks: DiskProblems {
                 full: raft.disk_full(),
@@ -63,9 +65,8 @@ impl JoinedNodeCore {
         status.parent = self.parent();
         status.log_start = status.parent.and_then(|_| Some(store.start_of_log()?.position));
         status.feature_level_blocker = raft.feature_level_blocker(now);
-        status.feature_gate_blocker = raft.feature_gate_blocker(now);
-        status.archiver_call = raft.archiver_call().cloned();
-        status.rejects_old_archivers = log.state().rejects_old_archivers();
+        status.may_have_schedules = log.state().may_have_schedules();
+        status.feature_level_after = log.state().committed_feature_level_after();
         status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;
         status.keys = self.key_stats();
@@ -84,7 +85,8 @@ impl JoinedNodeCore {
         status.ticks = raft.ticks_appended();
         status.outputs = log.replicated_state().outputs;
         status.log_time_offset_micros = raft.log_time_offset(now);
-        status.event_store_obstacle = self.event_store_obstacle(now);
+        status.schedule_obstacle = self.schedule_and_expiry_obstacle(now);
+        status.erasure_obstacle = self.erasure_obstacle(now);
         status.expiry = self.expiry_status(now).map(Box::new);
         status.schedules = self.schedule_status(now);
         status.firings = self.replicator.schedules.counts;
@@ -129,7 +131,7 @@ impl JoinedNodeCore {
         let snapshots = store.snapshots.manifests();
         let moved_after = store.history.stored().map(|start| start.position.index);
         LogRetentionStatus {
-            retain_all: self.raft.config().retain_all,
+            retain_all: self.raft.keeps_history(),
             history: self.history,
             first_index: moved_after.unwrap_or(self.raft.history_start().operation_index) + 1,
             log_first_index: self.raft.history_start().operation_index + 1,
@@ -184,9 +186,6 @@ impl JoinedNodeCore {
                  its data aside, and add it as a new member"
             ));
         }
-        if let Some(why) = self.replicator.feed.too_old(self.raft.feature_level()) {
-            return Some(why);
-        }
         if let Some(why) = self.history_gap() {
             return Some(why);
         }
@@ -202,15 +201,6 @@ impl JoinedNodeCore {
         })
     }
 
-    pub(super) fn event_store_obstacle(&self, now: MonotonicTime) -> Option<EventStoreObstacle> {
-        let config = self.raft.config();
-        if !config.retain_all {
-            return Some(EventStoreObstacle::DropsOperations(config.node));
-        }
-        let replicator = self.replicator.machine.replicator_status(&self.replicator.feed);
-        EventStoreObstacle::find(config.node, &replicator, &self.member_progress(now))
-    }
-
     fn member_progress(&self, now: MonotonicTime) -> Vec<MemberProgress> {
         let of = |(member_id, progress): (MemberId, &raftlog_raft::FollowerProgress)| MemberProgress {
             member_id,
@@ -222,7 +212,6 @@ impl JoinedNodeCore {
             supports: progress.reported.supports,
             execution_fails: progress.execution.fails,
             replicator_level: progress.reported.replicator_level,
-            has_executor: progress.reported.has_executor,
             clock_offset_micros: self.raft.clock_offset(member_id),
             log_kept_entries: self.catching_up.held_back_for(member_id),
             retain_all: progress.reported.history_after.is_some(),

@@ -263,9 +263,7 @@ impl JoinedNodeCore {
         if installed == SnapshotInstallOutcome::LogReplaced {
             // Later appends reach the disk only together with this compaction.
             store.wal.compact(position.index);
-            if self.raft.config().retain_all {
-                store.keep_first_snapshot();
-            }
+            store.keep_first_snapshot();
             // The replicator may have been fed uncommitted operations that the snapshot does not contain.
             self.replicator.feed.truncated(committed);
             self.log_retention.size.reset(position.index);
@@ -275,10 +273,10 @@ impl JoinedNodeCore {
                 describe_extent(manifest)
             )));
         }
-        let moved_after = store.history.stored().map(|start| start.position.index);
-        let history_after = moved_after.unwrap_or(self.raft.log().base().operation_index);
+        let history_after = self.raft.log().base().operation_index;
         if installed == SnapshotInstallOutcome::LogReplaced
-            && self.raft.config().retain_all
+            && self.policy.keeps_history()
+            && store.history.stored().is_none()
             && history_after > committed
         {
             let first = history_after + 1;

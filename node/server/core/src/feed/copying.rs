@@ -2,14 +2,14 @@
 //! hashes, and its log is the progress, so a copy continues after any interruption.
 //!
 //! A copy has to outrun the writers, so several ranges are requested at a time. An unresponsive member does not prove that operations are
-//! lost: the next member is tried, indefinitely.
+//! lost: the next member is tried, until the member decides to [begin its history later](HistoryCopyFailure).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_raft::membership::RaftMember;
-use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations};
+use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, CopyRefusal};
 use raftlog_time::MonotonicTime;
 
 use super::ReplicatorSenderEffect;
@@ -25,9 +25,23 @@ const RANGE_BYTES: u64 = COPIED_BYTES_MAX as u64 / 4 * 3;
 const FIRST_RANGE_OPERATIONS: u64 = 64;
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A member that has not responded for this long is not merely restarting.
+const RESTART_MAX: Duration = Duration::from_secs(10);
+
+/// No member has sent the operation after `reached`, and each has been asked.
+#[derive(Debug)]
+pub(crate) struct HistoryCopyFailure<'a> {
+    pub(crate) reached: OperationIndex,
+    /// The members that have said that they lack it.
+    pub(crate) refusals: &'a BTreeMap<MemberId, CopyRefusal>,
+    /// The others have had time to restart, and were asked again.
+    pub(crate) is_lasting: bool,
+}
 
 #[derive(Debug)]
 pub(super) struct HistoryBackfillState {
+    /// The member's history began after this operation when the copy began.
+    pub(super) history_after: OperationIndex,
     /// The last operation that the replicator has or was sent.
     pub(super) sent: OperationIndex,
     /// The last operation to copy.
@@ -44,7 +58,11 @@ pub(super) struct HistoryBackfillState {
     /// The number of all failures, which selects the source.
     pub(super) source_cursor: usize,
     consecutive_failures: usize,
+    failing_since: Option<MonotonicTime>,
+    /// The members that have refused since the last success. Each is one of the sources.
+    refusals: BTreeMap<MemberId, CopyRefusal>,
     pub(super) is_stalled: bool,
+    is_stalled_twice: bool,
     pub(super) paused_until: Option<MonotonicTime>,
 }
 
@@ -58,14 +76,20 @@ struct HistoryBackfillRange {
 #[derive(Debug, PartialEq, Eq)]
 enum BackfillRangeFetchState {
     Wanted,
-    Requested(u64),
+    Requested(u64, MemberId),
     Received(CopiedOperations),
     Failed,
 }
 
 impl HistoryBackfillState {
-    pub(super) fn new(after: OperationIndex, target: OperationIndex, source_cursor: usize) -> Self {
+    pub(super) fn new(
+        history_after: OperationIndex,
+        after: OperationIndex,
+        target: OperationIndex,
+        source_cursor: usize,
+    ) -> Self {
         Self {
+            history_after,
             sent: after,
             target,
             began_after: after,
@@ -75,7 +99,10 @@ impl HistoryBackfillState {
             has_met_holes: false,
             source_cursor,
             consecutive_failures: 0,
+            failing_since: None,
+            refusals: BTreeMap::new(),
             is_stalled: false,
+            is_stalled_twice: false,
             paused_until: None,
         }
     }
@@ -88,19 +115,31 @@ impl HistoryBackfillState {
         }
     }
 
+    pub(super) fn failure(&self, now: MonotonicTime) -> Option<HistoryCopyFailure<'_>> {
+        (self.is_stalled && self.sent < self.target).then(|| HistoryCopyFailure {
+            reached: self.sent,
+            refusals: &self.refusals,
+            is_lasting: self.is_stalled_twice
+                && self.failing_since.is_some_and(|since| since + RESTART_MAX <= now),
+        })
+    }
+
     /// Takes a response, and ignores it if its request was abandoned.
     pub(super) fn handle_response(&mut self, id: u64, operations: CopiedOperations) {
-        let Some(at) = self
-            .ranges
-            .iter()
-            .position(|range| range.stage == BackfillRangeFetchState::Requested(id))
-        else {
+        let mut ranges = self.ranges.iter().enumerate();
+        let Some((at, source)) = ranges.find_map(|(at, range)| match range.stage {
+            BackfillRangeFetchState::Requested(requested, source) if requested == id => Some((at, source)),
+            _ => None,
+        }) else {
             return;
         };
         let range = &mut self.ranges[at];
         let last_max = range.last.max(operations.cutoffs.highest());
         if operations.first != range.first || !(range.first..=last_max).contains(&operations.last) {
             range.stage = BackfillRangeFetchState::Failed;
+            if let Some(refusal) = operations.refusal.filter(|_| range.first == self.sent + 1) {
+                self.refusals.insert(source, refusal);
+            }
             return;
         }
         self.has_met_holes |= operations.has_holes();
@@ -147,11 +186,14 @@ impl HistoryBackfillState {
                 self.ranges.retain(|later| later.last > range.last);
                 self.unconfirmed.push_back(range.last);
                 self.consecutive_failures = 0;
+                self.failing_since = None;
+                self.refusals.clear();
                 steps.push(ReplicatorSenderEffect::Send(ToReplicator::Copied(operations)));
             } else {
                 self.ranges.clear();
                 self.source_cursor += 1;
                 self.consecutive_failures += 1;
+                self.failing_since.get_or_insert(now);
                 self.paused_until = Some(now + RETRY_DELAY);
             }
         }
@@ -166,6 +208,9 @@ impl HistoryBackfillState {
         steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         self.is_stalled = self.consecutive_failures >= sources.len();
+        self.is_stalled_twice = self.consecutive_failures >= 2 * sources.len();
+        self.refusals
+            .retain(|id, _| sources.iter().any(|source| source.id == *id));
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() || sources.is_empty() {
             return;
@@ -189,10 +234,11 @@ impl HistoryBackfillState {
         let in_window = self.ranges.iter_mut().take(ranges_max);
         for range in in_window.filter(|range| range.stage == BackfillRangeFetchState::Wanted) {
             *last_id += 1;
-            range.stage = BackfillRangeFetchState::Requested(*last_id);
+            let source = &sources[self.source_cursor % sources.len()];
+            range.stage = BackfillRangeFetchState::Requested(*last_id, source.id);
             steps.push(ReplicatorSenderEffect::Copy(Box::new(HistoryCopyRequest {
                 id: *last_id,
-                source: sources[self.source_cursor % sources.len()].clone(),
+                source: source.clone(),
                 first: range.first,
                 last: range.last,
             })));

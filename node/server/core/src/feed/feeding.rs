@@ -89,6 +89,7 @@ impl ReplicatorSendWindow {
                 steps.extend(read_back.request(first, last));
                 return Ok(false);
             };
+            operations = operations.restored_through(view.log.replicated_state().executed_by_parent());
         }
         steps.extend(
             self.message(operations, bytes, view.committed())

@@ -9,7 +9,7 @@ use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::MonotonicTime;
 
-use super::copying::HistoryBackfillState;
+use super::copying::{HistoryBackfillState, HistoryCopyFailure};
 use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
 use crate::api::{
     HistoryOffer, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
@@ -17,9 +17,14 @@ use crate::api::{
 
 /// The facts about the member's history that the feed needs.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct ReplicatorSenderHistoryContext<'a> {
-    /// The node keeps all operations.
+    /// The node has `--retain-all`.
     pub(crate) retain_all: bool,
+    /// The replicator may have to drop the operations before the start of the history.
+    pub(crate) may_begin_later: bool,
+    /// The member was added to the cluster, and has not formed it.
+    pub(crate) has_joined: bool,
     /// The history begins after this operation, if it has moved.
     pub(crate) moved_after: Option<OperationPosition>,
     /// The file with `moved_after` is being changed, so no copy begins yet.
@@ -34,6 +39,8 @@ impl ReplicatorSenderHistoryContext<'static> {
     /// The facts about a member that drops old operations.
     pub(crate) const NONE: Self = Self {
         retain_all: false,
+        may_begin_later: false,
+        has_joined: false,
         moved_after: None,
         is_changing: false,
         awaited: None,
@@ -67,7 +74,7 @@ impl NodeToReplicatorSender {
     pub(crate) fn kept_after(&self, after: OperationIndex) -> Option<RetainedHistory> {
         self.progress
             .history
-            .filter(|_| self.replicator_level().is_some() && !self.begins_later_than(after))
+            .filter(|_| self.has_position() && !self.begins_later_than(after))
     }
 
     /// Whether the last replicator lacks the operation after `after`, and continues with later ones.
@@ -75,9 +82,23 @@ impl NodeToReplicatorSender {
         self.progress.first_index.saturating_sub(1) > after
     }
 
-    /// Whether the replicator on this stream drops old operations.
-    pub(crate) fn drops_history(&self) -> bool {
-        self.has_permitted_sealing && self.replicator_level().is_some() && !self.retain_all
+    /// The last operation before the log of the replicator on this stream, if that keeps its history.
+    pub(crate) fn base(&self) -> Option<OperationPosition> {
+        let is_known = self.has_position() && !self.begins_later_than(self.base.index);
+        (self.keeps_history && is_known).then_some(self.base)
+    }
+
+    /// Whether the last replicator has no committed operation.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.progress.commit_index < self.progress.first_index
+    }
+
+    /// The state of a copy for which every member has been asked in vain.
+    pub(crate) fn copy_failure(&self, now: MonotonicTime) -> Option<HistoryCopyFailure<'_>> {
+        match &self.state {
+            ReplicatorSenderPhase::Copying(copying) => copying.failure(now),
+            _ => None,
+        }
     }
 
     /// The progress of a copy.
@@ -107,36 +128,34 @@ impl NodeToReplicatorSender {
         view: ReplicatorSenderContext<'_>,
         steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
-        if self.has_permitted_sealing || self.replicator_level() < Some(FeatureLevel::CHUNKS) {
+        if self.has_permitted_sealing || !self.has_position() {
             return;
         }
         if let ReplicatorSenderPhase::Comparing { position, .. } = &self.state
-            && !self.is_own_cluster(position, view)
+            && !self.is_own_cluster(position, view.parent())
         {
             return;
         }
         let ReplicatorSenderHistoryContext {
             retain_all,
             moved_after,
-            offer,
+            awaited,
             ..
         } = *view.history;
+        // The promise ends only once the node has recorded that it does not rely on it.
+        let still_relies = !self.keeps_history && (moved_after.is_some() || view.history.is_changing);
+        // A new member learns the level only from the snapshot that waits for the promise.
         let level = view.log.state().committed_feature_level();
-        if level >= FeatureLevel::CHUNKS || moved_after.is_some() || offer.is_some() {
+        if !still_relies && (level >= FeatureLevel::CHUNKS || moved_after.is_some() || awaited.is_some()) {
             self.has_permitted_sealing = true;
-            if self.retain_all || self.has_promised {
-                // Without `retain_all`, the node still relies on a replicator that has it, and needs a new promise if that replicator was
-                // emptied.
-                let retain_all = retain_all || moved_after.is_some() && self.retain_all;
-                steps.push(ReplicatorSenderEffect::Send(ToReplicator::SealHistory {
-                    retain_all,
-                }));
-            }
+            steps.push(ReplicatorSenderEffect::Send(ToReplicator::SealHistory {
+                retain_all,
+            }));
         }
     }
 
-    /// Begins a copy if the replicator needs one, or rejects a replicator that cannot take it. Returns whether the usual comparison is
-    /// left out. A copy comes first, because the node may wait for it.
+    /// Begins a copy if the replicator needs one. Returns whether the usual comparison is left out. A copy comes first, because the node
+    /// may wait for it.
     pub(super) fn begin_copy(
         &mut self,
         position: &ReplicatorPosition,
@@ -144,30 +163,42 @@ impl NodeToReplicatorSender {
         steps: &mut Vec<ReplicatorSenderEffect>,
     ) -> bool {
         let commit = position.commit.index;
+        let lacks_discarded = commit < view.start.operation_index;
+        if lacks_discarded && view.history.is_changing {
+            return true;
+        }
         let (Some(after), Some(target)) = (view.history.moved_after, view.copy_target(commit)) else {
             return false;
         };
         plant!(WaitsInsteadOfCopying if commit > view.last_persisted(), return false);
-        if view.history.is_changing || !self.retain_all && !view.history.retain_all {
-            return true;
-        }
-        if !self.retain_all || !self.has_permitted_sealing {
-            let why = "its replicator lacks history that this node has given up, and would not keep a copy: start a replicator of this \
-                       version with --retain-all, or, if you can lose the history, this node with --retain-all=false";
-            self.gap = Some(why.to_owned());
-            self.close(why.to_owned(), steps);
+        if view.history.is_changing || !self.keeps_history {
             return true;
         }
         let is_empty = commit == position.log_begins_after();
-        let (action, reached) = if is_empty && commit < after.index {
+        let (action, reached) = if commit >= after.index {
+            (ReplicatorStartAction::TruncateTo(commit), commit)
+        } else if is_empty || view.history.may_begin_later {
+            self.base = after;
             (ReplicatorStartAction::BeginAfter(after), after.index)
+        } else if lacks_discarded {
+            return false;
         } else {
             (ReplicatorStartAction::TruncateTo(commit), commit)
         };
+        let new_member_after = if lacks_discarded {
+            view.start.operation_index
+        } else if view.history.has_joined && view.committed() == OperationIndex(0) {
+            target
+        } else {
+            OperationIndex(0)
+        };
+        plant!(LaggingExecutorSkips, let new_member_after = target);
+        plant!(NewExecutorRepeatsHistory, let new_member_after = OperationIndex(0));
         self.gap = None;
         // The replicator drops its uncommitted operations, so they confirm no part of the copy.
         self.progress.last_index = commit;
         self.state = ReplicatorSenderPhase::Copying(HistoryBackfillState::new(
+            after.index,
             reached,
             target,
             self.copy_source_cursor,
@@ -177,6 +208,7 @@ impl NodeToReplicatorSender {
             commit: target.max(view.committed()),
             attributes_from: view.log.state().committed_attributes_from(),
             snapshot_follows: position.awaits_snapshot,
+            new_member_after,
         }));
         true
     }
@@ -188,7 +220,7 @@ impl NodeToReplicatorSender {
         steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         if self.is_fed()
-            && self.retain_all
+            && self.keeps_history
             && view.history.awaited.is_some()
             && view.copy_target(self.progress.commit_index).is_some()
         {
@@ -231,12 +263,11 @@ impl NodeToReplicatorSender {
         };
         // The commit index waits for the end of a submission, which may take many responses.
         let confirmed = self.progress.last_index;
-        let is_empty = self.progress.commit_index < self.progress.first_index;
         let begins_later = view
             .history
             .moved_after
-            .is_some_and(|after| copying.sent < after.index);
-        if is_empty && begins_later && confirmed == copying.sent {
+            .is_some_and(|after| copying.sent.max(copying.history_after) < after.index);
+        if begins_later && confirmed == copying.sent {
             return self.restart_stream("the history begins later than its copy", steps);
         }
         copying.feed(now, confirmed, steps);

@@ -5,7 +5,6 @@
 use anyhow::bail;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedOperationsReport;
 
@@ -90,12 +89,7 @@ impl NodeToReplicatorSender {
         view: ReplicatorSenderContext<'_>,
         steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
-        if self.executes_only_on_leader()
-            || matches!(
-                self.state,
-                ReplicatorSenderPhase::Closed | ReplicatorSenderPhase::Opened
-            )
-        {
+        if self.executes_only_on_leader() || !self.has_position() {
             return;
         }
         let own = view.log.replicated_state().executed_by_parent();
@@ -123,7 +117,6 @@ impl NodeToReplicatorSender {
         };
         let Some(last) = self.leading else { return };
         let known = feeding.commit_sent();
-        let knows_parking = self.level >= Some(FeatureLevel::ATTRIBUTES);
         // A replicator must know all marked operations before it begins to execute.
         let leads = view.executes_in.filter(|&term| {
             view.mark <= known
@@ -139,7 +132,7 @@ impl NodeToReplicatorSender {
             leads,
             execute_after: view.mark.min(known),
         };
-        let has_parking = knows_parking && self.parking.has_update(view.log, known);
+        let has_parking = self.parking.has_update(view.log, known);
         let has_news = now.execute_after > last.execute_after || has_parking;
         let has_reached_last = self.progress.executed_index >= last.execute_after;
         if now.leads != last.leads || (has_news && has_reached_last) {

@@ -6,7 +6,7 @@
 //! A replicator that lacks operations which are only in a snapshot gets the state of the newest snapshot, chunk by chunk. The next chunk is
 //! read from disk once the stream has taken the previous chunk. If newer snapshots replace that snapshot meanwhile, the stream starts over.
 //!
-//! If node and replicator keep all operations, the replicator gets those before the base of the log from disk instead. A new state
+//! If the member keeps its history, the replicator gets the operations before the base of the log from disk instead. A new state
 //! machine gets the newest snapshot nevertheless, once the replicator's log has reached it.
 //!
 //! Once the history has moved to the replicator, the node copies the operations that both lack from other members. These are committed,
@@ -15,6 +15,7 @@
 //! A replicator that executes only on the leader also learns whether this node leads, the execution mark, and the parked set.
 
 mod copying;
+mod feature_level;
 mod feeding;
 mod history;
 mod leading;
@@ -34,6 +35,8 @@ use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::LastCompactedEntryInfo;
+use raftlog_replicate_log::version::VersionMismatch;
+use raftlog_replicate_log::{OperationPosition, RetentionCap};
 
 use super::api::{
     HistoryCopyRequest, LeadershipUpdate, ObservedReplicatorStatus, ReplicatorPosition, ReplicatorProgress,
@@ -41,6 +44,7 @@ use super::api::{
 };
 use super::snapshot::SnapshotContentsInfo;
 use copying::HistoryBackfillState;
+pub(crate) use copying::HistoryCopyFailure;
 use feeding::ReplicatorSendWindow;
 pub(crate) use history::ReplicatorSenderHistoryContext;
 use parking::ParkedOperationSetSync;
@@ -59,15 +63,21 @@ pub(super) struct NodeToReplicatorSender {
     progress: ReplicatorProgress,
     executor: Option<Arc<ExecutorStatus>>,
     client_port: u16,
-    /// The highest feature level that the replicator supported on the last stream.
-    level: Option<FeatureLevel>,
-    /// Whether the replicator that connected last keeps all operations. The node has a setting of its own with this name.
-    retain_all: bool,
-    /// The replicator that connected last had promised to keep all operations.
-    has_promised: bool,
-    /// See [`ReplicatorPosition::directory_level`].
+    /// Present if the last attempt to open a stream has met a replicator of another version.
+    version_mismatch: Option<VersionMismatch>,
+    /// The last [`ToReplicator::FeatureLevel`] of this stream.
+    level_sent: Option<FeatureLevel>,
+    /// The replicator that connected last belongs to this cluster, and drops no operation.
+    keeps_history: bool,
+    /// The last stream has ended before the replicator sent its position, or the replicator belongs to another cluster.
+    is_unusable: bool,
+    /// The cap in the flags of the replicator that connected last.
+    cap: Option<RetentionCap>,
+    /// The last operation before the log of the replicator that connected last, unless it has dropped more since.
+    base: OperationPosition,
+    /// See [`ReplicatorPosition::directory_level`]; `None` until a replicator has connected.
     directory_level: Option<FeatureLevel>,
-    /// The replicator on this stream was sent [`ToReplicator::SealHistory`], or has no use for it.
+    /// The replicator on this stream was sent [`ToReplicator::SealHistory`].
     has_permitted_sealing: bool,
     last_copy_id: u64,
     /// Selects the member that the next copy asks first.
@@ -81,6 +91,10 @@ pub(super) struct NodeToReplicatorSender {
     has_newest_snapshot: bool,
     /// The replicator that connected last executes nothing until `has_newest_snapshot` is set.
     awaits_leaders_snapshot: bool,
+    /// See [`ReplicatorPosition::lacking_operation`]; from the last position that was compared.
+    lacking_operation: Option<OperationIndex>,
+    /// The last [`ToReplicator::StateSnapshot`] of this stream.
+    state_snapshot_sent: OperationIndex,
     /// Why the replicator that connected last, which keeps all operations, cannot be fed.
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
@@ -167,9 +181,12 @@ impl NodeToReplicatorSender {
             progress: ReplicatorProgress::default(),
             executor: None,
             client_port: 0,
-            level: None,
-            retain_all: false,
-            has_promised: false,
+            version_mismatch: None,
+            level_sent: None,
+            keeps_history: false,
+            is_unusable: false,
+            cap: None,
+            base: OperationPosition::default(),
             directory_level: None,
             has_permitted_sealing: false,
             last_copy_id: 0,
@@ -178,6 +195,8 @@ impl NodeToReplicatorSender {
             restores_at: None,
             has_newest_snapshot: true,
             awaits_leaders_snapshot: false,
+            lacking_operation: None,
+            state_snapshot_sent: OperationIndex(0),
             gap: None,
             leading: None,
             parking: ParkedOperationSetSync::default(),
@@ -196,6 +215,18 @@ impl NodeToReplicatorSender {
         self.awaits_leaders_snapshot
     }
 
+    /// An expired operation that the state machine needs, so that it can only go on from a snapshot that covers it.
+    pub(super) fn expired_operation(&self) -> Option<OperationIndex> {
+        self.lacking_operation.filter(|_| !self.executes_only_on_leader())
+    }
+
+    /// The message that names the snapshot from which the state machine could restart, unless the replicator knows it.
+    pub(super) fn announce_state_snapshot(&mut self, index: OperationIndex) -> Option<ToReplicator> {
+        let has_started = self.is_fed() || self.copying().is_some();
+        (has_started && std::mem::replace(&mut self.state_snapshot_sent, index) != index)
+            .then_some(ToReplicator::StateSnapshot(index))
+    }
+
     /// The leader has no snapshot after this operation; 0 if there is none at all. The replicator learns that on a new stream.
     pub(super) fn newest_snapshot_known(&mut self, index: OperationIndex) {
         self.has_newest_snapshot = true;
@@ -207,20 +238,35 @@ impl NodeToReplicatorSender {
         self.read_back.clear();
         self.executed_by_parent = OperationIndex(0);
         self.has_permitted_sealing = false;
+        self.version_mismatch = None;
+        self.level_sent = None;
+        self.state_snapshot_sent = OperationIndex(0);
         self.state = ReplicatorSenderPhase::Opened;
     }
 
     pub(super) fn closed(&mut self) {
+        self.is_unusable |= matches!(self.state, ReplicatorSenderPhase::Opened);
         if let ReplicatorSenderPhase::Copying(copying) = &self.state {
             // The replicator may have rejected the operations of that member, and would reject them again.
             self.copy_source_cursor = copying.source_cursor + 1;
         }
+        self.version_mismatch = None;
         self.state = ReplicatorSenderPhase::Closed;
+    }
+
+    /// No stream has opened, because the replicator has another version.
+    pub(super) fn met_other_version(&mut self, mismatch: VersionMismatch) {
+        self.version_mismatch = Some(mismatch);
+    }
+
+    /// The two versions, while they keep the replicator from being fed.
+    pub(super) fn version_mismatch(&self) -> Option<&VersionMismatch> {
+        self.version_mismatch.as_ref()
     }
 
     /// Takes the replicator's position. It sends another position after a restore if its log continues after the
     /// snapshot.
-    pub(super) fn position(&mut self, position: ReplicatorPosition) {
+    pub(super) fn position(&mut self, position: ReplicatorPosition, keeps_history: bool) {
         if matches!(
             self.state,
             ReplicatorSenderPhase::Opened | ReplicatorSenderPhase::Restoring(_)
@@ -237,12 +283,14 @@ impl NodeToReplicatorSender {
                 parking_version: 0,
                 last_output: 0,
                 history: None,
+                wanted_snapshot: OperationIndex(0),
             };
             self.client_port = position.client_port;
-            self.level = Some(position.feature_level);
-            self.retain_all = position.retain_all;
-            self.has_promised = position.has_promised;
-            self.directory_level = position.directory_level;
+            self.keeps_history = keeps_history;
+            self.is_unusable = false;
+            self.cap = position.cap;
+            self.base = position.base;
+            self.directory_level = Some(position.directory_level);
             self.leading = position.on_leader.then(LeadershipUpdate::default);
             self.executes_all = Some(position.executes_all);
             self.parking = ParkedOperationSetSync::default();
@@ -301,35 +349,32 @@ impl NodeToReplicatorSender {
         )
     }
 
-    /// The highest feature level that the replicator supports, while a stream to it is open.
-    pub(super) fn replicator_level(&self) -> Option<FeatureLevel> {
-        self.level.filter(|_| {
-            !matches!(
-                self.state,
-                ReplicatorSenderPhase::Closed | ReplicatorSenderPhase::Opened
-            )
-        })
+    /// A stream is open, and the replicator has sent its position on it.
+    pub(super) fn has_position(&self) -> bool {
+        !matches!(
+            self.state,
+            ReplicatorSenderPhase::Closed | ReplicatorSenderPhase::Opened
+        )
     }
 
-    /// Why the last replicator cannot be fed at that feature level: it would silently drop the attributes of operations.
-    pub(super) fn too_old(&self, level: FeatureLevel) -> Option<String> {
-        let supported = self
-            .level
-            .filter(|&supported| supported < level.min(FeatureLevel::LATEST))?;
-        Some(format!(
-            "the cluster is at feature level {level}, and this node's replicator supports only level {supported}, so it gets no \
-             operations: upgrade the replicator"
-        ))
+    /// The highest feature level that the replicator supports, while a stream to it is open. It has the version of this node.
+    pub(super) fn replicator_level(&self) -> Option<FeatureLevel> {
+        self.has_position().then_some(FeatureLevel::LATEST)
     }
 
     /// Whether the replicator's disk is full, and it drops nothing to free space.
     pub(super) fn has_no_space_for_history(&self) -> bool {
-        self.retain_all && self.progress.disk_full && self.is_connected()
+        self.keeps_history && self.progress.disk_full && self.is_connected()
     }
 
     /// Whether the last replicator must not skip operations by restoring another member's snapshot; `None` until one has connected.
     pub(super) fn executes_all(&self) -> Option<bool> {
         self.executes_all
+    }
+
+    /// Whether the last stream has failed because node and replicator do not accept each other.
+    pub(super) fn is_unusable(&self) -> bool {
+        self.is_unusable
     }
 
     /// Why the last replicator cannot be fed without a gap.
@@ -353,12 +398,10 @@ impl NodeToReplicatorSender {
             progress: self.progress,
             executor: self.executor.clone(),
             client_port: self.client_port,
-            // A replicator that is too old is disconnected for that reason, which the status has to show.
-            feature_level: self
-                .replicator_level()
-                .or(self.level.filter(|&level| level < FeatureLevel::LATEST)),
+            feature_level: self.replicator_level(),
             directory_level: self.directory_level,
-            retain_all: self.retain_all,
+            retain_all: self.keeps_history,
+            cap: self.cap,
         }
     }
 
@@ -398,17 +441,11 @@ impl NodeToReplicatorSender {
 
     /// Returns everything that can be sent or has to be read now.
     pub(super) fn poll(&mut self, mut view: ReplicatorSenderContext<'_>) -> Vec<ReplicatorSenderEffect> {
-        if !self.retain_all {
+        if !self.keeps_history {
             view.start = *view.log.base();
             view.first_snapshot = None;
         }
         let mut steps = Vec::new();
-        if self.replicator_level().is_some()
-            && let Some(why) = self.too_old(view.log.replicated_state().feature_level)
-        {
-            self.close(why, &mut steps);
-            return steps;
-        }
         self.permit_sealing(view, &mut steps);
         self.switch_to_copy(view, &mut steps);
         self.truncate_for_erasure(view, &mut steps);
@@ -433,6 +470,7 @@ impl NodeToReplicatorSender {
             self.restart_stream(why, &mut steps);
         }
         if let ReplicatorSenderPhase::Feeding(_) = self.state {
+            self.send_feature_level(view, &mut steps);
             while !view.may_delay && self.feed_next(view, &mut steps) {}
             self.send_leading(view, &mut steps);
         }

@@ -1,6 +1,7 @@
 //! Decides where a replicator continues, by comparing its log with the node's.
 
 use raftlog_application::entry::LogEntry;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::LastCompactedEntryInfo;
@@ -50,13 +51,14 @@ impl NodeToReplicatorSender {
         else {
             return;
         };
-        if !self.is_own_cluster(&position, view) {
+        if !self.is_own_cluster(&position, view.parent()) {
             let why = format!(
                 "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or, if you can lose the \
                  other cluster's history, an empty folder; keep the old one, which may be the only copy of that history",
                 position.cluster_id.map_or_else(String::new, |id| id.to_string()),
                 self.cluster
             );
+            self.is_unusable = true;
             return self.close(why, steps);
         }
         if self.begin_copy(&position, view, steps) {
@@ -65,14 +67,18 @@ impl NodeToReplicatorSender {
         // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there
         // first.
         let newest = view.snapshot.map(|(_, contents)| contents.position.index);
+        let needed = position.lacking_operation.unwrap_or(position.executed.index + 1);
+        let is_covered = newest.is_some_and(|newest| newest >= needed);
+        let asked_for = std::mem::replace(&mut self.lacking_operation, position.lacking_operation);
+        if position.lacking_operation.is_some() && !is_covered && asked_for != position.lacking_operation {
+            self.expect_leaders_snapshot();
+        }
         self.awaits_leaders_snapshot = position.awaits_snapshot && !self.has_newest_snapshot;
-        let gets_newest = position.awaits_snapshot
-            && self.has_newest_snapshot
-            && newest.is_some_and(|newest| newest > position.executed.index);
+        let gets_newest = position.awaits_snapshot && self.has_newest_snapshot && is_covered;
         let snapshot_follows = gets_newest || self.awaits_leaders_snapshot;
         let needs_state = position.needs_state || gets_newest;
         self.restores_at =
-            newest.filter(|&newest| needs_state && position.retain_all && newest > position.commit.index);
+            newest.filter(|&newest| needs_state && self.keeps_history && newest > position.commit.index);
         let needs_state = needs_state && self.restores_at.is_none();
         if !needs_state {
             view.snapshot = view.first_snapshot.or(view.snapshot);
@@ -82,6 +88,7 @@ impl NodeToReplicatorSender {
                 needs_state,
                 ..position
             },
+            self.keeps_history,
             view,
             &self.read_back,
         ) {
@@ -114,14 +121,12 @@ impl NodeToReplicatorSender {
 
     /// Whether the replicator's data belong to this cluster, or to the cluster that this cluster was recovered from and to no later
     /// operation than the last that both share.
-    pub(super) fn is_own_cluster(
+    pub(crate) fn is_own_cluster(
         &self,
         position: &ReplicatorPosition,
-        view: ReplicatorSenderContext<'_>,
+        parent: Option<RecoverySourceCluster>,
     ) -> bool {
-        let shared = view
-            .parent()
-            .filter(|parent| position.commit.index <= parent.operation_index);
+        let shared = parent.filter(|parent| position.commit.index <= parent.operation_index);
         position.cluster_id.is_none_or(|cluster| {
             cluster == self.cluster || shared.is_some_and(|parent| parent.cluster == cluster)
         })
@@ -146,10 +151,18 @@ impl NodeToReplicatorSender {
         self.gap = None;
         self.state = match (action, view.snapshot) {
             (ReplicatorStartAction::WaitUntil(_), _) => ReplicatorSenderPhase::Comparing {
-                position,
+                // A replicator that hears that no snapshot follows stops awaiting one, and would reject a later one.
+                position: ReplicatorPosition {
+                    awaits_snapshot: position.awaits_snapshot
+                        && (snapshot_follows || position.lacking_operation.is_some()),
+                    ..position
+                },
                 was_told_to_wait: true,
             },
             (ReplicatorStartAction::Restore(_), Some((last, contents))) => {
+                if contents.position.index > position.commit.index {
+                    self.base = contents.position;
+                }
                 ReplicatorSenderPhase::Restoring(SnapshotRestoreSender::new(last, contents))
             }
             (ReplicatorStartAction::Restore(_), None) => {
@@ -168,17 +181,20 @@ impl NodeToReplicatorSender {
             // These entries were read to compare positions, and need not be the next to feed.
             self.read_back.clear();
         }
+        self.send_feature_level(view, steps);
         steps.push(ReplicatorSenderEffect::Send(ToReplicator::Start {
             action,
             commit,
             attributes_from: view.log.state().committed_attributes_from(),
             snapshot_follows,
+            new_member_after: OperationIndex(0),
         }));
     }
 }
 
 fn find_start(
     position: &ReplicatorPosition,
+    keeps_history: bool,
     view: ReplicatorSenderContext<'_>,
     read_back: &ReplicatorSenderWalBuffer,
 ) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {
@@ -198,7 +214,7 @@ fn find_start(
         };
     }
     let replace_log = || {
-        if position.retain_all && commit.index > position.log_begins_after() {
+        if keeps_history && commit.index > position.log_begins_after() {
             return Err(ReplicatorResumeBlocker::Gap);
         }
         restore(view)

@@ -2,7 +2,7 @@
 //! member, the node joins it. If all peers respond and none belongs to a cluster, the node with the lowest number forms a cluster.
 //!
 //! The first start deliberately needs all initial peers: a node that has lost its disk is a new member, and must not help to form a second
-//! cluster next to its old cluster.
+//! cluster next to its old cluster. That cluster may have grown beyond the initial peers, so the node first listens for its calls too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use raftlog_raft::membership::RaftMember;
 use raftlog_time::{ExponentialBackoff, MonotonicTime};
 
 use crate::api::PeerBootstrapState;
+use crate::founder_guard::CALLER_FILE;
 
 /// The interval between two rounds of requests to all peers begins at this minimum, and doubles up to the maximum.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -25,12 +26,34 @@ pub(crate) struct ClusterFormationState {
     has_peers: bool,
     /// A member with this data directory was removed from a cluster, so this node does not form another cluster.
     was_removed: bool,
+    calls: EarlierClusterCalls,
     /// The reports of the current round.
     reports: BTreeMap<NodeNumber, PeerBootstrapState>,
     /// The reports of the round before, for [`ClusterFormationState::waiting_for`].
     last_reports: BTreeMap<NodeNumber, PeerBootstrapState>,
     due: MonotonicTime,
     round_intervals: ExponentialBackoff,
+}
+
+/// The calls of a cluster that expects another member at this node's address.
+#[derive(Debug, Default)]
+struct EarlierClusterCalls {
+    /// Such a cluster calls at least once within this time.
+    wait: Duration,
+    /// When that time ends. It begins with the first round, and again with each call.
+    quiet_at: Option<MonotonicTime>,
+    /// The current round began after that.
+    is_quiet: bool,
+    caller: Option<ClusterId>,
+    /// The last cluster that an initial peer has belonged to.
+    of_peers: Option<ClusterId>,
+}
+
+impl EarlierClusterCalls {
+    /// The cluster that rules out a new one, even if it calls no more. That of the initial peers does not: it is gone once all are empty.
+    fn lasting_caller(&self) -> Option<ClusterId> {
+        self.caller.filter(|caller| Some(*caller) != self.of_peers)
+    }
 }
 
 /// The result of a round.
@@ -45,7 +68,12 @@ pub(crate) enum ClusterFormationDecision {
 
 impl ClusterFormationState {
     /// `peers` are the initial voters, including this node. Without any, the node waits to be bootstrapped or added.
-    pub(crate) fn new(own: RaftMember, mut peers: BTreeMap<NodeNumber, String>, now: MonotonicTime) -> Self {
+    pub(crate) fn new(
+        own: RaftMember,
+        mut peers: BTreeMap<NodeNumber, String>,
+        wait: Duration,
+        now: MonotonicTime,
+    ) -> Self {
         let has_peers = !peers.is_empty();
         peers.remove(&own.node);
         Self {
@@ -53,6 +81,10 @@ impl ClusterFormationState {
             peers,
             has_peers,
             was_removed: false,
+            calls: EarlierClusterCalls {
+                wait,
+                ..EarlierClusterCalls::default()
+            },
             reports: BTreeMap::new(),
             last_reports: BTreeMap::new(),
             due: now,
@@ -63,6 +95,13 @@ impl ClusterFormationState {
     /// A member with this data directory was removed from a cluster: this node must not form another cluster.
     pub(crate) fn forbid_forming(&mut self) {
         self.was_removed = true;
+    }
+
+    /// A member of this cluster has called the node as another member. Returns whether that is the first call.
+    pub(crate) fn called(&mut self, now: MonotonicTime, caller: ClusterId) -> bool {
+        self.calls.quiet_at = Some(now + self.calls.wait);
+        self.calls.is_quiet = false;
+        self.calls.caller.replace(caller).is_none()
     }
 
     /// When [`ClusterFormationState::begin_round`] is due.
@@ -77,6 +116,11 @@ impl ClusterFormationState {
     /// Begins a round and returns the peers to probe. Only reports of one round count together, because older reports may be outdated.
     pub(crate) fn begin_round(&mut self, now: MonotonicTime) -> Vec<(NodeNumber, String)> {
         self.due = now + self.round_intervals.fail();
+        let quiet_at = *self.calls.quiet_at.get_or_insert(now + self.calls.wait);
+        self.calls.is_quiet = now >= quiet_at;
+        if !self.calls.is_quiet {
+            self.due = self.due.min(quiet_at);
+        }
         if !self.reports.is_empty() {
             self.last_reports = std::mem::take(&mut self.reports);
         }
@@ -89,6 +133,9 @@ impl ClusterFormationState {
     /// Takes a peer's response.
     pub(crate) fn report(&mut self, node: NodeNumber, report: PeerBootstrapState) {
         if self.peers.contains_key(&node) {
+            if let PeerBootstrapState::Formed { cluster_id, .. } = &report {
+                self.calls.of_peers = Some(*cluster_id);
+            }
             self.reports.insert(node, report);
         }
     }
@@ -128,7 +175,8 @@ impl ClusterFormationState {
             }
         }
         let lowest = self.peers.keys().all(|&node| self.own.node < node);
-        if lowest && self.has_peers && !self.was_removed {
+        let is_alone = self.calls.is_quiet && self.calls.lasting_caller().is_none();
+        if lowest && self.has_peers && !self.was_removed && is_alone {
             ClusterFormationDecision::Form(members)
         } else {
             ClusterFormationDecision::Wait
@@ -174,6 +222,9 @@ impl ClusterFormationState {
                 data), so it does not form a new cluster with its peers; it waits to be added as a new member"
                 .to_owned();
         }
+        if let Some(caller) = self.calls.lasting_caller() {
+            return self.called_by(caller);
+        }
         if !removed.is_empty() {
             return format!(
                 "belongs to no cluster, and does not form a new cluster with nodes that were removed from a cluster: {}; it \
@@ -193,6 +244,9 @@ impl ClusterFormationState {
                 missing.join(", ")
             );
         }
+        if !self.calls.is_quiet {
+            return "belongs to no cluster yet; it listens for the members of an earlier cluster for some seconds".to_owned();
+        }
         let lowest = self
             .peers
             .keys()
@@ -200,6 +254,20 @@ impl ClusterFormationState {
             .map_or(self.own.node, |&node| node.min(self.own.node));
         format!(
             "belongs to no cluster yet; all initial peers have answered, and Node {lowest} forms the cluster"
+        )
+    }
+
+    fn called_by(&self, caller: ClusterId) -> String {
+        let RaftMember { id, node, .. } = &self.own;
+        let forget = if self.peers.is_empty() {
+            format!(", delete the file {CALLER_FILE} in the data directory,")
+        } else {
+            String::new()
+        };
+        format!(
+            "has been called by cluster {caller}, which does not list member {id}: this data directory is new or was emptied, so this node \
+             waits to be added as a new member, with `raftctl member replace {node}`; to form a new cluster instead, stop the members of \
+             that one{forget} and restart this node"
         )
     }
 
@@ -278,7 +346,7 @@ mod tests {
 
     fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerBootstrapState)]) -> ClusterFormationState {
         let peers = (1..=3).map(|node| (node, format!("node{node}:5002"))).collect();
-        let mut formation = ClusterFormationState::new(member(node), peers, MonotonicTime(0));
+        let mut formation = ClusterFormationState::new(member(node), peers, Duration::ZERO, MonotonicTime(0));
         assert_eq!(
             formation.begin_round(MonotonicTime(0)).len(),
             2,
@@ -387,6 +455,21 @@ mod tests {
         let mut added_again = formation(1, &[(2, added()), (3, PeerBootstrapState::WasRemoved)]);
         added_again.forbid_forming();
         assert!(matches!(added_again.decide(), ClusterFormationDecision::Join(..)));
+    }
+
+    #[test]
+    fn empty_peers_form_no_cluster_after_a_call_unless_it_came_from_their_own() {
+        for (earlier_report, forms) in [(unformed(2), false), (formed(&[2, 3]), true)] {
+            let mut formation = formation(1, &[(2, earlier_report)]);
+            formation.called(MonotonicTime(0), cluster());
+            formation.begin_round(formation.due());
+            for node in [2, 3] {
+                formation.report(node, unformed(node));
+            }
+            assert_eq!(formation.decide() != ClusterFormationDecision::Wait, forms);
+            formation.called(formation.due(), cluster());
+            assert_eq!(formation.decide(), ClusterFormationDecision::Wait);
+        }
     }
 
     #[test]

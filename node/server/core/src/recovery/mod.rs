@@ -5,6 +5,7 @@ mod base;
 mod new_cluster;
 mod replay;
 
+use raftlog_application::clock_corrections::ClockJumpHistory;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
@@ -51,6 +52,9 @@ pub(super) struct RecoveredNodeState {
     pub(super) log_size: LogSizeEstimator,
     /// See [`Wal::reserved_bytes`].
     pub(super) reserved_bytes: u64,
+    /// The replicator had a cap when it last connected.
+    pub(super) has_cap: bool,
+    pub(super) clock_jumps: ClockJumpHistory,
     /// Corrupt snapshots that the member does not need.
     pub(super) corruptions: Vec<SnapshotCorruption>,
 }
@@ -74,6 +78,8 @@ impl RecoveredNodeState {
             base_replicated_state: replicated_state,
             log_size: log_budget.log_size(LogIndex(0)),
             reserved_bytes: store.wal.reserved_bytes(),
+            has_cap: store.has_cap(),
+            clock_jumps: store.clock_jumps(),
             corruptions: Vec::new(),
         }
     }
@@ -85,8 +91,8 @@ pub(super) struct NodeRecoveryConfig {
     pub(super) limits: NodeLimits,
     /// A directory of any other feature level is rejected and left unchanged.
     pub(super) supports: FeatureLevelRange,
-    /// Whether the node keeps its whole log. `None` for tools, which do not know, and read and keep everything that is there.
-    pub(super) retain_all: Option<bool>,
+    /// A node skips the entries that a snapshot covers, and verifies them later. Tools read and keep everything that is there.
+    pub(super) is_node: bool,
 }
 
 /// Reads snapshots and log of that identity, and prepares the log for appends.
@@ -120,14 +126,13 @@ pub(super) fn read(
     let NodeRecoveryConfig {
         limits: bounds,
         supports,
-        retain_all,
+        is_node,
     } = settings;
     let directory = disk.directory();
     let owner = identity.log_owner().get();
     let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner)?;
-    let first_from = (retain_all != Some(false) && compacted > LogIndex(0)).then_some(compacted);
+    let first_from = (compacted > LogIndex(0)).then_some(compacted);
     let (mut snapshots, corruptions) = SnapshotStore::open_keeping_first(disk, first_from)?;
-    let retain_all = retain_all == Some(true);
     let (base, replicated_state) = base::find(disk, &snapshots, compacted, &corruptions, supports)?
         .unwrap_or_else(|| {
             let bootstrap = MembershipConfig::new(LogIndex(0), identity.bootstrap.clone());
@@ -140,7 +145,7 @@ pub(super) fn read(
     let mut replay = WalReplayer::new(identity.member, log, log_budget.log_size(base.index), compacted);
     let options = WalOptions {
         reserved_bytes_max: bounds.uncommitted_bytes_max as u64,
-        skip_through: retain_all.then_some(base.index.0),
+        skip_through: is_node.then_some(base.index.0),
         ..WalOptions::new(owner)
     };
     let opened = Wal::open(disk, options, &mut |visit| Ok(replay.visit(visit)?));
@@ -160,7 +165,7 @@ pub(super) fn read(
             "{file} does not match the log that follows it: {problem}; {REPLACE_MEMBER_ADVICE}"
         )));
     }
-    if retain_all && recovery.suspect_tail && replay.ends_before_newest(&snapshots) {
+    if is_node && recovery.suspect_tail && replay.ends_before_newest(&snapshots) {
         // The log would begin after that snapshot. The leader sends the lost entries again instead.
         snapshots.discard_newest();
         snapshots.write_now(disk)?;
@@ -182,7 +187,7 @@ pub(super) fn read(
         base_replicated_state = replicated_state;
         log_size.reset(position.index);
     }
-    if retain_all {
+    if is_node {
         store.keep_first_snapshot();
     }
     let base = log.base().position.index;
@@ -200,6 +205,8 @@ pub(super) fn read(
         base_replicated_state,
         log_size,
         reserved_bytes: store.wal.reserved_bytes(),
+        has_cap: store.has_cap(),
+        clock_jumps: store.clock_jumps(),
         corruptions,
     };
     Ok((store, recovered))

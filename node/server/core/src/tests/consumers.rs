@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::feature_gate::FeatureGate;
 use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
@@ -15,17 +13,11 @@ use super::node::{TestNode, config, empty_disk};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use super::saved_snapshot::{member, random, start_restored};
 use crate::{
-    FromReplicator, NodeConfig, NodeInput, OfflineMember, ReplicatorPosition, ReplicatorStreamEvent,
-    SnapshotPolicy, VerifiedSnapshotBackup,
+    FromReplicator, NodeConfig, NodeInput, OfflineMember, ReplicatorStreamEvent, SnapshotPolicy,
+    VerifiedSnapshotBackup,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-
-/// The settings of a version that stores no leases.
-pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
-    let supports = FeatureLevelRange::new(FeatureLevel::FIRST, FeatureLevel::CONSUMERS).unwrap();
-    NodeConfig { supports, ..config }
-}
 
 /// Replaces a group by one of this many values of 50,000 bytes. Their keys are those of queues, which use no feature of level 6.
 pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedKvTableDelta> {
@@ -102,7 +94,7 @@ impl NodeReplicatorFixture {
     /// A pod in its first epoch, with one operation.
     pub(super) fn in_epoch(config: NodeConfig) -> Self {
         let mut replicator = MockReplicator::with_state_bytes(10);
-        replicator.retain_all = config.retain_all;
+        replicator.keeps_history = config.retain_all;
         let mut pod = Self::start(config, empty_disk(), replicator).unwrap();
         pod.submit_many(1);
         assert_controls(&pod.sent_controls(), &[Begin(1)]);
@@ -170,14 +162,10 @@ fn violation_of_the_protocol_closes_the_stream() {
             "before the previous checkpoint is committed",
         ),
         (vec![checkpoint(2, replace_group("a", 1))], "has not begun"),
-        (
-            vec![last_checkpoint(1, replace_group("a", 1))],
-            "without a handover",
-        ),
         (vec![checkpoint(1, Arc::default())], "is empty"),
         (vec![checkpoint(1, replace_group("a", 21))], "beyond the limits"),
     ] {
-        let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
+        let mut pod = NodeReplicatorFixture::in_epoch(config(1));
         for message in messages {
             pod.node.handle(received(message));
         }
@@ -190,41 +178,6 @@ fn violation_of_the_protocol_closes_the_stream() {
         );
         assert_eq!(groups(&pod.node), [""; 0]);
     }
-}
-
-#[test]
-fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
-    let connect = |pod: &mut NodeReplicatorFixture| {
-        pod.event(ReplicatorStreamEvent::Opened);
-        pod.send(FromReplicator::Position(ReplicatorPosition {
-            feature_level: FeatureLevel::ATTRIBUTES,
-            ..pod.replicator.position()
-        }));
-        pod.node.run(SECOND);
-    };
-    let mut pod = NodeReplicatorFixture {
-        node: TestNode::single_voter(empty_disk()),
-        replicator: MockReplicator::default(),
-        last_request: 0,
-        config: config(1),
-    };
-    pod.node.run(10 * SECOND);
-    connect(&mut pod);
-    pod.submit_many(1);
-    let status = pod.status();
-    assert_eq!(
-        (status.feature_level, status.waiting_for),
-        (Some(FeatureLevel::ATTRIBUTES), None)
-    );
-    assert_eq!(
-        (pod.sent_controls(), pod.replicator.executed.index),
-        (vec![], OperationIndex(1))
-    );
-    pod.connect();
-    assert_controls(&pod.sent_controls(), &[Begin(1)]);
-    connect(&mut pod);
-    assert_controls(&pod.sent_controls(), &[]);
-    assert!(pod.replicator.closed.concat().contains("upgrade the replicator"));
 }
 
 #[test]
@@ -243,7 +196,7 @@ fn log_of_checkpoints_is_compacted_without_operations() {
         pod.submit_many(1);
         let before = pod.node.node.committed_table();
         pod.replicator = MockReplicator::with_state_bytes(10);
-        pod.replicator.retain_all = retain_all;
+        pod.replicator.keeps_history = retain_all;
         let pod = pod.restart().unwrap();
         assert!(pod.node.node.committed_table() == before);
         assert_eq!(
@@ -330,23 +283,20 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
     let time = UnixMicros(1_700_000_000_000_000);
     pod.node.handle(NodeInput::WallClock(time));
     pod.connect();
-    assert_controls(
-        &pod.sent_controls_with_times(),
-        &[LogTime(time, FeatureGate::Open), Begin(2)],
-    );
+    assert_controls(&pod.sent_controls_with_times(), &[LogTime(time), Begin(2)]);
     pod.node.run(60 * SECOND);
     assert_controls(&pod.sent_controls_with_times(), &[]);
     pod.send(checkpoint(2, replace_group("a", 1)));
     assert_controls(
         &pod.sent_controls_with_times(),
-        &[LogTime(time + 60 * SECOND, FeatureGate::Open), Committed],
+        &[LogTime(time + 60 * SECOND), Committed],
     );
     pod.node.run(4 * SECOND);
     assert_controls(&pod.sent_controls_with_times(), &[]);
     pod.node.run(3 * SECOND);
     let told = pod.sent_controls_with_times();
     assert!(
-        matches!(told[..], [LogTime(next, _)] if next >= time + 65 * SECOND),
+        matches!(told[..], [LogTime(next)] if next >= time + 65 * SECOND),
         "{told:?}"
     );
 }
@@ -365,17 +315,4 @@ fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay(
         pod.node.run(2 * SECOND);
         assert_eq!(pod.sent_controls_with_times().len(), reports);
     }
-}
-
-#[test]
-fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
-    let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
-    pod.config.feature_level_delay = 600 * SECOND;
-    let mut pod = pod.restart_with(FeatureLevelRange::default()).unwrap();
-    pod.node.run(60 * SECOND);
-    assert_controls(&pod.sent_controls_with_times(), &[Begin(1)]);
-    pod.node.handle(NodeInput::RaiseFeatureLevel);
-    pod.node.run(Duration::ZERO);
-    assert_eq!(pod.status().feature_level, Some(FeatureLevel::LATEST));
-    assert!(matches!(pod.sent_controls_with_times()[..], [LogTime(..)]));
 }

@@ -1,4 +1,4 @@
-//! The leader's part of expiry: grace periods, the check for an event store, and the reserve.
+//! The leader's part of expiry: grace periods, the check of the members' settings, and the reserve.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use raftlog_time::UnixMicros;
 use super::consumers::{checkpoint, groups, replace_group};
 use super::node::{config, empty_disk, executed_through};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
+use crate::FeatureObstacle;
 use crate::{
     ExpiryPolicy, FromReplicator, NodeConfig, NodeInput, ReplicatorProgress, ReplicatorStreamEvent,
     ToReplicator,
@@ -22,13 +23,13 @@ const SECOND: Duration = Duration::from_secs(1);
 const START: UnixMicros = UnixMicros(1 << 50);
 
 /// The mock replicator gets no further messages, because its responses would withdraw its promise.
-pub(super) fn event_store() -> NodeReplicatorFixture {
+pub(super) fn leader_with_a_rule() -> NodeReplicatorFixture {
     let expiry = ExpiryPolicy {
         rules: ExpiryRules::parse(&["jobs/=1d"]).unwrap(),
         grace: GRACE,
     };
     let mut replicator = MockReplicator::default();
-    replicator.retain_all = true;
+    replicator.keeps_history = true;
     let mut pod = NodeReplicatorFixture::start(
         NodeConfig {
             retain_all: true,
@@ -106,7 +107,7 @@ fn last_request(pod: &mut NodeReplicatorFixture) -> Arc<ExpiryReviewRequest> {
 
 #[test]
 fn node_waits_after_its_start_and_after_a_jump_of_the_log_time() {
-    let mut pod = event_store();
+    let mut pod = leader_with_a_rule();
     assert!(wait_after(&mut pod, Duration::from_mins(58)) > Duration::ZERO);
     assert_eq!(wait_after(&mut pod, Duration::from_mins(3)), Duration::ZERO);
     pod.node.handle(NodeInput::WallClock(START + 100 * GRACE));
@@ -116,18 +117,34 @@ fn node_waits_after_its_start_and_after_a_jump_of_the_log_time() {
 }
 
 #[test]
-fn proposal_is_discarded_unless_the_cluster_is_an_event_store() {
-    let mut pod = event_store();
-    report_executor(&mut pod, "http");
+fn proposal_is_discarded_while_the_replicator_has_not_promised_to_keep_its_history() {
+    let mut pod = leader_with_a_rule();
+    pod.send(FromReplicator::Progress(executed_through(0, None)));
+    pod.node.run(SECOND);
     assert!(!propose(&mut pod));
-    assert_eq!(obstacle(&pod), ExpiryObstacleKind::NoEventStore);
-    report_executor(&mut pod, "none");
+    assert_eq!(obstacle(&pod), ExpiryObstacleKind::NoReplicator);
+    pod.send(FromReplicator::Progress(promise()));
+    pod.node.run(SECOND);
     assert!(propose(&mut pod));
 }
 
 #[test]
+fn any_executor_allows_expiry_and_schedules_but_not_erasure() {
+    let mut pod = leader_with_a_rule();
+    for (kind, erasure) in [
+        ("http", Some(FeatureObstacle::ExecutorKeepsData(1))),
+        ("log", None),
+    ] {
+        report_executor(&mut pod, kind);
+        assert!(propose(&mut pod), "{kind}");
+        assert_eq!(pod.status().schedule_obstacle, None, "{kind}");
+        assert_eq!(pod.status().erasure_obstacle, erasure, "{kind}");
+    }
+}
+
+#[test]
 fn expiry_and_its_checkpoints_use_a_limited_part_of_the_reserve() {
-    let mut pod = event_store();
+    let mut pod = leader_with_a_rule();
     pod.send(FromReplicator::Progress(ReplicatorProgress {
         disk_full: true,
         ..promise()
@@ -168,7 +185,7 @@ fn gets_cutoff_when_full(pod: &mut NodeReplicatorFixture, commit: u64) -> bool {
 
 #[test]
 fn full_replicator_gets_the_last_record_and_its_cutoffs_ahead_of_the_backlog() {
-    let mut pod = event_store();
+    let mut pod = leader_with_a_rule();
     for _ in 0..2 {
         assert!(propose(&mut pod));
     }
@@ -189,10 +206,35 @@ fn full_replicator_gets_the_last_record_and_its_cutoffs_ahead_of_the_backlog() {
 
 #[test]
 fn cutoffs_of_other_members_reach_the_review_and_a_full_replicator() {
-    let mut pod = event_store();
+    let mut pod = leader_with_a_rule();
     assert!(propose(&mut pod));
     pod.event(ReplicatorStreamEvent::MemberCutoffs(jobs_through(9)));
     pod.node.run(20 * SECOND);
     assert_eq!(last_request(&mut pod).member_cutoffs, jobs_through(1));
     assert!(gets_cutoff_when_full(&mut pod, 1));
+}
+
+#[test]
+fn proposal_is_discarded_if_its_rule_has_changed_meanwhile() {
+    let rules = |texts: &[&str]| ExpiryRules::parse(texts).unwrap();
+    let record = ExpiryRecord::default().with_rules(&rules(&["jobs/=1d"]));
+    for (changed, is_appended) in [
+        (Ok(rules(&["jobs/=1d"])), true),
+        (Ok(rules(&["jobs/=2d"])), false),
+        (Ok(rules(&[])), false),
+        (Err("the file is gone".to_owned()), false),
+    ] {
+        let mut pod = leader_with_a_rule();
+        assert!(propose_record(&mut pod, record.clone()));
+        pod.node.handle(NodeInput::ExpiryRules(changed.clone()));
+        assert_eq!(
+            propose_record(&mut pod, record.clone()),
+            is_appended,
+            "{changed:?}"
+        );
+        assert_eq!(last_request(&mut pod).rules, changed.clone().unwrap_or_default());
+        if let Err(why) = changed {
+            assert_eq!(pod.status().expiry.unwrap().obstacle.unwrap().message, why);
+        }
+    }
 }

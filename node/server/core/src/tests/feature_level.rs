@@ -11,8 +11,8 @@ use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
 use crate::{FromReplicator, NodeConfig, NodeInput, ReplicatorPosition, ReplicatorStreamEvent};
 
-const REJECTION: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
-                       that supports level 7";
+const REJECTION: &str = "the cluster is at feature level 8, which cannot be lowered, and this version supports levels 1 to 7: run a version \
+                       that supports level 8";
 
 fn start(disk: &MemoryDisk, supports: FeatureLevelRange) -> Result<TestNode, StorageOpenError> {
     let config = NodeConfig {
@@ -22,14 +22,12 @@ fn start(disk: &MemoryDisk, supports: FeatureLevelRange) -> Result<TestNode, Sto
     let mut node = TestNode::open(config, disk.clone())?;
     node.run(Duration::from_secs(10));
     if supports.max() == FeatureLevel::REHEARSED {
-        let position = ReplicatorPosition {
-            feature_level: FeatureLevel::LATEST,
-            ..ReplicatorPosition::default()
-        };
         node.handle(NodeInput::Replicator(ReplicatorStreamEvent::Opened));
         node.handle(NodeInput::Replicator(ReplicatorStreamEvent::Received(
-            FromReplicator::Position(position),
+            FromReplicator::Position(ReplicatorPosition::default()),
         )));
+        node.run(Duration::from_secs(1));
+        node.handle(NodeInput::RaiseFeatureLevel);
         node.run(Duration::from_secs(1));
     }
     Ok(node)
@@ -42,10 +40,10 @@ fn level(node: &TestNode) -> Option<FeatureLevel> {
 #[test]
 fn later_version_raises_the_feature_level_permanently() {
     let earlier = start(&empty_disk(), FeatureLevelRange::default()).unwrap();
-    assert_eq!(level(&earlier), Some(FeatureLevel::FIRST));
+    assert_eq!(level(&earlier), Some(FeatureLevel::LATEST));
     let later = start(&earlier.disk, FeatureLevelRange::REHEARSAL).unwrap();
     assert_eq!(level(&later), Some(FeatureLevel::REHEARSED));
-    let line = "Leader Node 1 raises the cluster's feature level from 1 to 7, as every member supports it";
+    let line = "Leader Node 1 raises the cluster's feature level from 7 to 8, as every member supports it";
     assert!(
         later.notices.iter().any(|notice| notice == line),
         "{:?}",
@@ -75,7 +73,7 @@ fn version_that_dropped_the_level_names_the_version_to_run_first() {
     let rejected = start(&node.disk, FeatureLevelRange::new(min, max).unwrap());
     let rejected = rejected.err().unwrap().to_string();
     assert!(
-        rejected.contains("first run a version that supports both 1 and 7 on all nodes"),
+        rejected.contains("first run a version that supports both 7 and 8 on all nodes"),
         "{rejected}"
     );
 }

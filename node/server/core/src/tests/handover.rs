@@ -7,9 +7,7 @@ use raftlog_application::consensus::ReplicaMessageBody;
 use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, End, Handover, Load, LogTime};
 
-use super::consumers::{
-    assert_controls, at_level_4, checkpoint, groups, last_checkpoint, received, replace_group,
-};
+use super::consumers::{assert_controls, checkpoint, groups, last_checkpoint, received, replace_group};
 use super::node::{TestExecutionMode, config};
 use super::pair::{LeaderLearnerFixture, compact, pair_config, raft, take_snapshot};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
@@ -131,34 +129,27 @@ fn load_of_both() -> ConsumersControl {
 
 #[test]
 fn transfer_waits_for_the_last_checkpoint() {
-    for (config, delay) in [(at_level_4(pair_config(1)), MOMENT), (pair_config(1), SECOND)] {
-        let mut pair = LeaderLearnerFixture::with_groups(config, &["a"]);
-        let term = pair.leader.status().term;
-        for no_target in [1, 7] {
-            assert_controls(&pair.transfer(no_target), &[]);
-        }
-        assert_controls(&pair.transfer(2), &[Handover]);
-        pair.leader.handle(received(checkpoint(1, replace_group("b", 1))));
-        assert_controls(&pair.sent_controls(delay), &[Committed]);
-        pair.leader
-            .handle(received(last_checkpoint(1, replace_group("c", 1))));
-        assert_controls(&pair.sent_controls_in_epoch(MOMENT), &[Committed, End]);
-        assert!(pair.learner.status().term > term);
-        assert_eq!(groups(&pair.learner), ["a", "b", "c"]);
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
+    let term = pair.leader.status().term;
+    for no_target in [1, 7] {
+        assert_controls(&pair.transfer(no_target), &[]);
     }
+    assert_controls(&pair.transfer(2), &[Handover]);
+    pair.leader.handle(received(checkpoint(1, replace_group("b", 1))));
+    assert_controls(&pair.sent_controls(SECOND), &[Committed]);
+    pair.leader
+        .handle(received(last_checkpoint(1, replace_group("c", 1))));
+    assert_controls(&pair.sent_controls_in_epoch(MOMENT), &[Committed, End]);
+    assert!(pair.learner.status().term > term);
+    assert_eq!(groups(&pair.learner), ["a", "b", "c"]);
 }
 
 #[test]
-fn transfer_waits_as_long_as_the_level_allows_and_not_at_all_without_consumers() {
-    for (config, wait) in [
-        (at_level_4(pair_config(1)), Duration::from_millis(100)),
-        (pair_config(1), HANDOVER_WAIT_MAX),
-    ] {
-        let mut pair = LeaderLearnerFixture::with_groups(config, &["a"]);
-        assert_controls(&pair.transfer(2), &[Handover]);
-        assert_controls(&pair.sent_controls(wait / 2), &[]);
-        assert_controls(&pair.sent_controls_in_epoch(wait / 2), &[End]);
-    }
+fn transfer_waits_for_a_limited_time_and_not_at_all_without_consumers() {
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
+    assert_controls(&pair.transfer(2), &[Handover]);
+    assert_controls(&pair.sent_controls(HANDOVER_WAIT_MAX / 2), &[]);
+    assert_controls(&pair.sent_controls_in_epoch(HANDOVER_WAIT_MAX / 2), &[End]);
 
     let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &[]);
     assert_controls(&pair.transfer(2), &[End]);
@@ -178,9 +169,9 @@ fn epoch_begins_again_after_a_failed_transfer() {
 
 #[test]
 fn checkpoint_that_is_too_late_for_a_failed_transfer_is_stored_after_it() {
-    let mut pair = LeaderLearnerFixture::with_groups(at_level_4(pair_config(1)), &["a"]);
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
     assert_controls(&pair.transfer(2), &[Handover]);
-    pair.lose_timeout_now(8 * MOMENT);
+    pair.lose_timeout_now(HANDOVER_WAIT_MAX + 6 * MOMENT);
     pair.leader
         .handle(received(last_checkpoint(1, replace_group("b", 1))));
     assert_controls(&pair.sent_controls(SECOND), &[]);
@@ -216,15 +207,6 @@ fn single_member_stores_the_last_checkpoint_and_leaves_it_to_its_next_start() {
         &pod.restart().unwrap().sent_controls(),
         &[load_of_both(), Begin(1)],
     );
-}
-
-#[test]
-fn single_member_at_level_4_serves_until_its_end() {
-    let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
-    pod.checkpoint(1, "a", 1);
-    assert_controls(&pod.prepare_shutdown(), &[]);
-    assert_eq!(pod.node.transfers.len(), 1);
-    assert_controls(&pod.checkpoint(1, "b", 1), &[Committed]);
 }
 
 #[test]

@@ -1,28 +1,22 @@
 //! Members that keep their whole log.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::RetainedHistory;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_time::UnixMicros;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::node::{
-    TestNode, config, corrupt_end_of_log, empty_disk, executed_through, proposal, waiting_config,
-};
+use super::history_cluster::{HistoryRetentionTestCluster, STEP};
+use super::node::{TestNode, config, corrupt_end_of_log, empty_disk, executed_through, waiting_config};
 use super::pair::raft;
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
-    FromReplicator, HistoryState, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, NodeLimits,
-    NodeRole, OfflineMember, ProposalBatch, ProposalRejection, ReplicatorProgress, SnapshotPolicy,
+    FromReplicator, HistoryState, MemberChangeStep, NodeConfig, NodeInput, NodeLimits, OfflineMember,
+    ProposalRejection, ReplicatorProgress, SnapshotPolicy,
 };
-
-const STEP: Duration = Duration::from_millis(20);
 
 /// The operations that a node or replicator keeps: all with `--retain-all`, and otherwise those since a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,7 +27,7 @@ enum TestRetentionMode {
 
 fn replicator(keeps: TestRetentionMode) -> MockReplicator {
     let mut replicator = MockReplicator::with_state_bytes(100);
-    replicator.retain_all = keeps == TestRetentionMode::All;
+    replicator.keeps_history = keeps == TestRetentionMode::All;
     replicator
 }
 
@@ -61,8 +55,11 @@ fn pod(node: NodeNumber, keeps: TestRetentionMode) -> NodeReplicatorFixture {
 
 fn restart(mut pod: NodeReplicatorFixture, keeps: TestRetentionMode) -> NodeReplicatorFixture {
     let retain_all = keeps == TestRetentionMode::All;
+    if !pod.replicator.keeps_history {
+        pod.replicator.drop_through(pod.replicator.kept);
+    }
     pod.config.retain_all = retain_all;
-    pod.replicator.retain_all = retain_all;
+    pod.replicator.keeps_history = retain_all;
     pod.restart().unwrap()
 }
 
@@ -70,112 +67,6 @@ fn restart(mut pod: NodeReplicatorFixture, keeps: TestRetentionMode) -> NodeRepl
 fn first_indexes(pod: &NodeReplicatorFixture) -> (u64, u64) {
     let base = raft(&pod.node).log().base().operation_index;
     (pod.status().retention.first_index.0, base.0 + 1)
-}
-
-/// The pods that run. Messages for others are lost.
-struct HistoryRetentionTestCluster(BTreeMap<NodeNumber, NodeReplicatorFixture>);
-
-impl HistoryRetentionTestCluster {
-    fn of(first: NodeReplicatorFixture) -> Self {
-        Self(BTreeMap::from([(1, first)]))
-    }
-
-    fn pod(&mut self, node: NodeNumber) -> &mut NodeReplicatorFixture {
-        self.0.get_mut(&node).unwrap()
-    }
-
-    fn leader(&mut self) -> &mut NodeReplicatorFixture {
-        let mut pods = self.0.values_mut();
-        pods.find(|pod| pod.status().role == NodeRole::Leader).unwrap()
-    }
-
-    fn run(&mut self, span: Duration) {
-        for _ in 0..span.as_millis() / STEP.as_millis() {
-            let mut sent = Vec::new();
-            for pod in self.0.values_mut() {
-                pod.node.handle(NodeInput::WallClock(UnixMicros(1 << 50)));
-                pod.node.run(STEP);
-                let closed = pod.replicator.closed.len();
-                pod.settle();
-                if pod.replicator.closed.len() > closed {
-                    pod.connect();
-                }
-                assert_eq!(pod.node.stopped, None);
-                sent.append(&mut pod.node.sent);
-            }
-            for (to, input) in sent {
-                if let Some(pod) = self.0.values_mut().find(|pod| pod.node.id() == to) {
-                    pod.node.handle(input);
-                }
-            }
-        }
-    }
-
-    fn submit(&mut self, operations: u64, bytes: usize) {
-        for id in 0..operations {
-            let proposal = proposal(id, vec![7; bytes]);
-            self.leader()
-                .node
-                .handle(NodeInput::Submit(ProposalBatch::of([proposal])));
-            self.run(STEP * 3);
-        }
-        self.run(Duration::from_secs(1));
-    }
-
-    fn change(&mut self, change: MemberChangeStep) {
-        let leader = &mut self.leader().node;
-        leader.handle(NodeInput::ChangeMembership(MembershipChange {
-            id: 1_000,
-            expected_version: leader.status().configuration.version,
-            changes: vec![change],
-            force: false,
-            dry_run: false,
-        }));
-        self.run(Duration::from_secs(10));
-    }
-
-    fn add_learner(&mut self, mut pod: NodeReplicatorFixture) {
-        let status = self.leader().status();
-        pod.node.handle(NodeInput::Invited {
-            cluster_id: status.cluster_id.unwrap(),
-            bootstrap: status.bootstrap.unwrap().members().to_vec(),
-            level: FeatureLevel::FIRST,
-        });
-        pod.node.run(STEP);
-        pod.connect();
-        let member = RaftMember {
-            voter: false,
-            ..pod.node.member()
-        };
-        self.0.insert(member.node, pod);
-        self.change(MemberChangeStep::AddLearner(member));
-    }
-
-    fn add_voter(&mut self, pod: NodeReplicatorFixture) {
-        let id = pod.node.id();
-        self.add_learner(pod);
-        self.change(MemberChangeStep::Promote(id));
-        assert!(self.leader().status().configuration.is_voter(id));
-    }
-
-    /// Checks that a node has all operations from `first` on, and that its replicator has executed each of them.
-    fn assert_history(&mut self, node: NodeNumber, first: u64) {
-        let last = self.leader().status().last_index;
-        let pod = self.pod(node);
-        let status = pod.status();
-        assert_eq!(
-            (
-                status.retention.first_index.0,
-                status.commit_index,
-                status.waiting_for
-            ),
-            (first, last, None)
-        );
-        assert_eq!(
-            (pod.replicator.begins_after + 1, pod.replicator.executed.index),
-            (first, last)
-        );
-    }
 }
 
 #[test]
@@ -225,6 +116,30 @@ fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entr
 }
 
 #[test]
+fn state_machine_at_a_hole_waits_until_the_leader_has_a_snapshot_that_covers_it() {
+    // Without a snapshot, the state machine was added later, and the replicator learns that none follows.
+    for (operations, waits) in [(3, false), (55, true)] {
+        let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::All));
+        cluster.submit(operations, 100);
+        let mut new = pod(2, TestRetentionMode::All);
+        new.replicator.awaits_snapshot = true;
+        new.replicator.expired_operation = Some(OperationIndex(operations + 1));
+        cluster.add_learner(new);
+        cluster.run(Duration::from_secs(5));
+        let replicator = &cluster.pod(2).replicator;
+        assert_eq!((replicator.restored, replicator.awaits_snapshot), (0, waits));
+        cluster.submit(15, 100);
+        cluster.run(Duration::from_secs(5));
+        let replicator = &cluster.pod(2).replicator;
+        assert_eq!(
+            (replicator.restored, replicator.awaits_snapshot),
+            (u32::from(waits), false)
+        );
+        assert_eq!(replicator.executed.index.0, operations + 15);
+    }
+}
+
+#[test]
 fn member_that_was_away_gets_the_entries_that_it_lacks() {
     let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::All));
     cluster.add_learner(pod(2, TestRetentionMode::All));
@@ -256,7 +171,7 @@ fn replicator_continues_anywhere_in_the_history() {
     }
     for position in positions {
         pod.replicator = MockReplicator::at(position);
-        pod.replicator.retain_all = true;
+        pod.replicator.keeps_history = true;
         pod.connect();
         pod.node.run(STEP);
         pod.settle();
@@ -423,7 +338,14 @@ fn replicator_gets_no_snapshot_that_would_leave_a_gap() {
     let early = pod.replicator.executed;
     pod.submit_many(50);
     pod.replicator = MockReplicator::at(early);
-    pod.replicator.retain_all = true;
+    pod.replicator.keeps_history = true;
+    pod.connect();
+    pod.node.run(Duration::from_secs(10));
+    let why = pod.status().waiting_for.unwrap();
+    assert!(why.contains("lacks the history after operation 5"), "{why}");
+    // Even an accepted loss does not cost the operations that the replicator has.
+    pod.node.handle(NodeInput::AcceptHistoryLoss);
+    pod.node.run(STEP);
     pod.connect();
     assert_eq!((pod.replicator.last, pod.replicator.restored), (early, 0));
     let why = pod.status().waiting_for.unwrap();

@@ -42,6 +42,8 @@ pub(super) struct TestNode {
     pub(super) stopped: Option<String>,
     /// Messages for other members.
     pub(super) sent: Vec<(MemberId, NodeInput)>,
+    /// Requests for the operations of other members.
+    pub(super) copies: Vec<crate::HistoryCopyRequest>,
 }
 
 /// The settings of a node that forms a cluster by itself.
@@ -53,6 +55,7 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         client_address: address.clone(),
         initial_peers: BTreeMap::from([(node, address)]),
         was_removed: false,
+        formation_wait: Duration::ZERO,
         election_timeout_min: Duration::from_millis(1_500),
         election_timeout_max: Duration::from_secs(3),
         heartbeat_interval: Duration::from_secs(1),
@@ -60,7 +63,6 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         lease_reads: true,
         supports: FeatureLevelRange::default(),
         limits: NodeLimits::default(),
-        feature_level_delay: Duration::ZERO,
         bootstrap_wait: Duration::ZERO,
         expiry: crate::ExpiryPolicy::default(),
         retain_all: false,
@@ -106,6 +108,7 @@ impl TestNode {
             notices: Vec::new(),
             stopped: None,
             sent: Vec::new(),
+            copies: Vec::new(),
         })
     }
 
@@ -183,6 +186,7 @@ impl TestNode {
             NodeOutput::CommitIndex { index, .. } => self.commit_indexes.push(index),
             NodeOutput::Transferred { result, .. } => self.transfers.push(result),
             NodeOutput::Notice(notice) => self.notices.push(notice.to_string()),
+            NodeOutput::CopyHistory(request) => self.copies.push(*request),
             NodeOutput::Stop(why) => self.stopped = Some(why),
             NodeOutput::Send(message) => self.sent.push((message.to, NodeInput::Message(message))),
             NodeOutput::InstallSnapshot(part) => self.sent.push((part.to, NodeInput::InstallSnapshot(part))),
@@ -237,8 +241,8 @@ pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
 
 fn empty_position(on_leader: bool) -> ReplicatorPosition {
     ReplicatorPosition {
-        has_promised: false,
-        directory_level: None,
+        base: OperationPosition::default(),
+        directory_level: FeatureLevel::FIRST,
         cluster_id: None,
         member_id: None,
         first_index: OperationIndex(0),
@@ -250,8 +254,8 @@ fn empty_position(on_leader: bool) -> ReplicatorPosition {
         client_port: 0,
         executes_all: false,
         awaits_snapshot: false,
-        feature_level: FeatureLevel::LATEST,
-        retain_all: false,
+        lacking_operation: None,
+        cap: Some(raftlog_replicate_log::RetentionCap::default()),
     }
 }
 
@@ -269,6 +273,7 @@ pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Replica
         wake_at: None,
         parking_version: 0,
         last_output: 0,
+        wanted_snapshot: OperationIndex(0),
     }
 }
 

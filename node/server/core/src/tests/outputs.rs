@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
-use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_replicate_log::StateMachineOutputBatch;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through, proposal};
@@ -119,17 +118,6 @@ fn outputs_wait_for_space_on_the_disk() {
     node.disk.limit_to(1 << 30);
     node.run(Duration::from_mins(1));
     assert_eq!(node.status().outputs, 1);
-}
-
-#[test]
-fn no_output_below_its_feature_level() {
-    let mut node = leader(NodeConfig {
-        supports: FeatureLevelRange::UNSTATED,
-        ..config(1)
-    });
-    report(&mut node, 1);
-    respond(&mut node, 0, 1);
-    assert_eq!((requests(&mut node).len(), node.status().commit_index.0), (0, 1));
 }
 
 #[test]

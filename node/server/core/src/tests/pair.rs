@@ -19,6 +19,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::node::{TestNode, config, empty_disk, proposal};
 use crate::cluster_member::JoinedNodeCore;
+use crate::history_file::ReplicatorHasCap;
+use crate::metadata_file;
 use crate::snapshot::contents::{self, SnapshotContentsInfo, SnapshotOrigin};
 use crate::store::NodeStorage;
 use crate::{
@@ -58,6 +60,13 @@ pub(super) fn pair_config(node: NodeNumber) -> NodeConfig {
 
 pub(super) fn open(node: NodeNumber, disk: MemoryDisk, now: MonotonicTime) -> TestNode {
     TestNode::open_at(pair_config(node), disk, now).unwrap()
+}
+
+/// The pair has no replicators, so its nodes can skip operations only if they remember a cap.
+pub(super) fn disk_with_cap() -> MemoryDisk {
+    let mut disk = empty_disk();
+    disk.execute(&metadata_file::store(&ReplicatorHasCap)).unwrap();
+    disk
 }
 
 pub(super) fn origin(node: &TestNode) -> SnapshotOrigin {
@@ -155,8 +164,8 @@ impl LeaderLearnerFixture {
     pub(super) fn led_by(config: NodeConfig, seed: u64) -> Self {
         let now = MonotonicTime(1_000_000);
         let mut pair = Self {
-            leader: TestNode::open_at(config, empty_disk(), now).unwrap(),
-            learner: open(2, empty_disk(), now),
+            leader: TestNode::open_at(config, disk_with_cap(), now).unwrap(),
+            learner: open(2, disk_with_cap(), now),
             network: VecDeque::new(),
             random: ChaCha8Rng::seed_from_u64(seed),
             fault_rate: 0,

@@ -6,16 +6,18 @@ use std::time::Duration;
 use raftlog_application::entry::{ClientSessionSequence, PlainOperation, running_hash};
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{ConsumersControl, LogOperation};
+use raftlog_replicate_log::{
+    ConsumersControl, CopiedOperations, LogOperation, RetainedHistory, RetentionCap,
+};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DataFileName, StorageOpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    CommittedProposal, ExecutorSnapshotDescriptor, FromReplicator, NodeConfig, NodeCoreStatus, NodeInput,
-    OperationPosition, Proposal, ProposalBatch, ProposalRejection, ReplicatorPosition, ReplicatorStartAction,
-    ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId, SnapshotChunk, SnapshotPolicy,
-    ToReplicator,
+    CommittedProposal, ExecutorSnapshotDescriptor, FromReplicator, HistoryCopyRequest, NodeConfig,
+    NodeCoreStatus, NodeInput, OperationPosition, Proposal, ProposalBatch, ProposalRejection,
+    ReplicatorPosition, ReplicatorStartAction, ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId,
+    SnapshotChunk, SnapshotPolicy, ToReplicator,
 };
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
@@ -28,12 +30,22 @@ pub(super) struct MockReplicator {
     waiting: Vec<OperationPosition>,
     /// Executes nothing.
     pub(super) is_stuck: bool,
-    pub(super) retain_all: bool,
+    /// It has no cap.
+    pub(super) keeps_history: bool,
+    /// It reports a promise if it keeps its history, so the node moves the history to it.
+    pub(super) promises: bool,
+    is_sealing: bool,
     /// The last operation before its log.
-    pub(super) begins_after: u64,
+    pub(super) base: OperationPosition,
+    /// The operations after `base`.
+    operations: Vec<LogOperation>,
+    /// The last value of `new_member_after` that was not 0.
+    pub(super) new_member_after: u64,
     pub(super) needs_state: bool,
     /// It has a new state machine, and executes nothing until the node says that no snapshot follows.
     pub(super) awaits_snapshot: bool,
+    /// The state machine cannot get this operation from the log.
+    pub(super) expired_operation: Option<OperationIndex>,
     pub(super) state_bytes: usize,
     /// Does not respond to requests for a snapshot.
     pub(super) ignores_snapshot_requests: bool,
@@ -70,11 +82,15 @@ impl MockReplicator {
 
     pub(super) fn position(&self) -> ReplicatorPosition {
         ReplicatorPosition {
-            has_promised: false,
-            directory_level: None,
+            base: self.base,
+            directory_level: FeatureLevel::FIRST,
             cluster_id: None,
             member_id: None,
-            first_index: OperationIndex(if self.retain_all { self.begins_after + 1 } else { 0 }),
+            first_index: if self.keeps_history {
+                self.base.index + 1
+            } else {
+                OperationIndex(0)
+            },
             last: self.last,
             commit: if self.awaits_snapshot {
                 self.last
@@ -87,8 +103,10 @@ impl MockReplicator {
             client_port: 0,
             executes_all: false,
             awaits_snapshot: self.awaits_snapshot,
-            feature_level: FeatureLevel::LATEST,
-            retain_all: self.retain_all,
+            lacking_operation: self
+                .expired_operation
+                .filter(|expired| *expired > self.executed.index),
+            cap: (!self.keeps_history).then(RetentionCap::default),
         }
     }
 
@@ -96,7 +114,38 @@ impl MockReplicator {
         let mut progress = executed_through(self.executed.index.0, None);
         progress.last_index = self.last.index;
         progress.commit_index = self.position().commit.index;
+        if self.keeps_history {
+            progress.first_index = self.base.index + 1;
+        }
+        if self.promises && self.is_sealing && self.keeps_history {
+            progress.history = Some(RetainedHistory {
+                kept_through: progress.commit_index,
+                ..RetainedHistory::default()
+            });
+        }
         FromReplicator::Progress(progress)
+    }
+
+    /// Drops the operations up to this index, as a cap does.
+    pub(super) fn drop_through(&mut self, index: u64) {
+        while self.base.index.0 < index {
+            self.base = self.operations.remove(0).position();
+        }
+    }
+
+    /// The response to another member.
+    pub(super) fn copy(&self, request: &HistoryCopyRequest) -> CopiedOperations {
+        if request.first <= self.base.index || request.first > self.last.index {
+            return CopiedOperations::refused(self.keeps_history.then_some(self.base));
+        }
+        let mut operations = self.operations.clone();
+        operations.retain(|operation| (request.first..=request.last).contains(&operation.index));
+        CopiedOperations::new(&operations, self.last.index)
+    }
+
+    fn begin_after(&mut self, position: OperationPosition) {
+        (self.base, self.last, self.executed) = (position, position, position);
+        self.operations.clear();
     }
 
     /// The state after executing this many operations.
@@ -115,17 +164,30 @@ impl MockReplicator {
     /// Takes a message of the node and returns the responses.
     fn handle(&mut self, message: ToReplicator) -> Vec<FromReplicator> {
         match message {
-            ToReplicator::Copied(_) => panic!("a replicator without a promise gets no copy"),
+            ToReplicator::Copied(copied) => {
+                assert!(self.keeps_history, "a replicator with a cap gets no copy");
+                for operation in copied.unpack().unwrap() {
+                    self.append(&operation);
+                }
+                self.execute()
+            }
             ToReplicator::Start {
                 action,
                 snapshot_follows,
+                new_member_after,
                 ..
             } => {
+                self.new_member_after = self.new_member_after.max(new_member_after.0);
+                if let ReplicatorStartAction::BeginAfter(position) = action
+                    && self.promises
+                {
+                    self.begin_after(position);
+                }
                 let has_waited = self.awaits_snapshot;
                 self.awaits_snapshot &= snapshot_follows;
                 if let ReplicatorStartAction::Restore(state) = action {
                     self.restoring = Some((state, Vec::new()));
-                } else if has_waited {
+                } else if has_waited || self.promises {
                     return self.execute();
                 }
                 Vec::new()
@@ -153,9 +215,12 @@ impl MockReplicator {
                 }
                 Vec::new()
             }
-            // This replicator makes no promise, so the node keeps its whole log.
-            ToReplicator::SealHistory { .. }
-            | ToReplicator::RejectOldArchivers
+            ToReplicator::SealHistory { .. } => {
+                self.is_sealing = true;
+                Vec::from_iter(self.promises.then(|| self.progress()))
+            }
+            ToReplicator::FeatureLevel(_)
+            | ToReplicator::StateSnapshot(_)
             | ToReplicator::Cutoffs(_)
             | ToReplicator::ReadIndexResponse { .. }
             | ToReplicator::Query { .. }
@@ -174,6 +239,7 @@ impl MockReplicator {
         assert_eq!(hash, operation.running_hash);
         self.last = operation.position();
         self.waiting.push(self.last);
+        self.operations.push(operation.clone());
     }
 
     pub(super) fn execute(&mut self) -> Vec<FromReplicator> {
@@ -238,7 +304,7 @@ impl MockReplicator {
             self.last = position;
             self.executed = position;
             if !std::mem::take(&mut self.needs_state) {
-                self.begins_after = position.index.0;
+                self.begin_after(position);
             }
             self.restoring = None;
             self.restored += 1;

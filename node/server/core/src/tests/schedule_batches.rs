@@ -10,7 +10,7 @@ use raftlog_replicate_log::schedule::ScheduleFiring;
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_time::UnixMicros;
 
-use super::expiry::event_store;
+use super::expiry::leader_with_a_rule;
 use super::node::{config, empty_disk};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{FromReplicator, NodeInput, ToReplicator};
@@ -55,7 +55,7 @@ fn send_batch(
 
 #[test]
 fn batch_passes_a_changed_schedule_and_ends_at_an_early_one() {
-    let mut pod = event_store();
+    let mut pod = leader_with_a_rule();
     let firings = vec![
         firing("a", 0),
         firing("a", 0),
@@ -74,7 +74,7 @@ fn replicator_that_may_drop_settings_causes_one_warning_and_an_obstacle() {
     let mut dropping =
         NodeReplicatorFixture::start(config(1), empty_disk(), MockReplicator::default()).unwrap();
     dropping.node.handle(NodeInput::RaiseFeatureLevel);
-    for (mut pod, expected) in [(event_store(), 0), (dropping, 1)] {
+    for (mut pod, expected) in [(leader_with_a_rule(), 0), (dropping, 1)] {
         for _ in 0..2 {
             send_batch(&mut pod, 1, Vec::new()).unwrap();
         }
@@ -85,13 +85,13 @@ fn replicator_that_may_drop_settings_causes_one_warning_and_an_obstacle() {
             .filter(|it| it.contains("may lose schedules"));
         assert_eq!(warnings.count(), expected);
         let obstacle = pod.status().schedules.unwrap().obstacle;
-        assert_eq!(obstacle.matches("--retain-all").count(), expected);
+        assert_eq!(obstacle.matches("has a cap").count(), expected);
     }
 }
 
 #[test]
 fn lateness_grows_while_the_replicator_is_silent() {
-    let mut pod = event_store();
+    let mut pod = leader_with_a_rule();
     assert_eq!(pod.status().schedules, None);
     send_batch(&mut pod, 1, Vec::new());
     assert_eq!(pod.status().schedules.unwrap().late_seconds, 0);

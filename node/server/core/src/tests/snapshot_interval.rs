@@ -7,8 +7,8 @@ use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::SubmissionOperations;
 use raftlog_raft::ids::OperationIndex;
 
-use super::node::{TestNode, config, empty_disk, proposal};
-use super::pair::{LeaderLearnerFixture, STATE_BYTES, compact, pair_config, take_snapshot};
+use super::node::{TestNode, config, proposal};
+use super::pair::{LeaderLearnerFixture, STATE_BYTES, compact, disk_with_cap, pair_config, take_snapshot};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::snapshot::contents::SnapshotContentsInfo;
 use crate::{NodeConfig, NodeInput, Proposal, ProposalBatch, SnapshotPolicy};
@@ -126,7 +126,7 @@ fn requests_after_installation(learner: SnapshotPolicy) -> [bool; 2] {
         snapshots: learner,
         ..pair_config(2)
     };
-    pair.learner = TestNode::open_at(config, empty_disk(), pair.leader.now).unwrap();
+    pair.learner = TestNode::open_at(config, disk_with_cap(), pair.leader.now).unwrap();
     take_snapshot(&mut pair.leader, 1);
     compact(&mut pair.leader);
     pair.add_learner();

@@ -245,6 +245,7 @@ fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
     let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(5);
     let mut pod = pod.restart_with(FeatureLevelRange::REHEARSAL).unwrap();
+    pod.node.handle(NodeInput::RaiseFeatureLevel);
     pod.submit_many(50);
     assert!(pod.status().retention.first_index > OperationIndex(30));
     let pod = pod.restart().unwrap();
@@ -255,7 +256,7 @@ fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
         .unwrap()
         .to_string();
     assert!(
-        rejected.contains("the cluster is at feature level 7") && !rejected.contains("corrupt"),
+        rejected.contains("the cluster is at feature level 8") && !rejected.contains("corrupt"),
         "{rejected}"
     );
 }

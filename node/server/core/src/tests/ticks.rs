@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use raftlog_application::TICK_SUBJECT;
 use raftlog_application::entry::Payload;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_time::UnixMicros;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through};
@@ -140,18 +139,4 @@ fn tick_waits_for_space_on_the_disk() {
     node.disk.limit_to(1 << 30);
     node.run(Duration::from_mins(1));
     assert_eq!(ticks(&node), 1);
-}
-
-#[test]
-fn no_tick_below_feature_level_3() {
-    let mut node = leader(NodeConfig {
-        supports: FeatureLevelRange::UNSTATED,
-        ..config(1)
-    });
-    report(&mut node, 1, Some(30 * SECOND));
-    node.run(Duration::from_mins(1));
-    assert_eq!(
-        (node.status().feature_level, ticks(&node)),
-        (Some(FeatureLevel::FIRST), 0)
-    );
 }

@@ -11,8 +11,8 @@ use rand::RngExt as _;
 
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
 use super::pair::{
-    LeaderLearnerFixture, STATE_BYTES, committed, compact, manifest, open, origin, pair_config, parts, raft,
-    take_snapshot,
+    LeaderLearnerFixture, STATE_BYTES, committed, compact, disk_with_cap, manifest, open, origin,
+    pair_config, parts, raft, take_snapshot,
 };
 use crate::snapshot::contents::SnapshotContentsInfo;
 use crate::{
@@ -279,7 +279,7 @@ fn nearly_full_learner() -> LeaderLearnerFixture {
         },
         ..pair_config(2)
     };
-    pair.learner = TestNode::open_at(config, empty_disk(), pair.leader.now).unwrap();
+    pair.learner = TestNode::open_at(config, disk_with_cap(), pair.leader.now).unwrap();
     pair.add_learner();
     nearly_fill(&mut pair);
     pair

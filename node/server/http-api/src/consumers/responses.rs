@@ -119,11 +119,7 @@ impl<'a> ConsumerJson<'a> {
         };
         Self {
             name: &consumer.name,
-            filter: settings
-                .filter
-                .as_ref()
-                .map(ConsumerFilterJson::of)
-                .unwrap_or_default(),
+            filter: settings.filter.as_ref().map_or_default(ConsumerFilterJson::of),
             order,
             start: settings.start.and_then(ConsumerStartJson::of),
             lease_timeout: DurationJson(settings.lease_timeout_milliseconds()),

@@ -57,16 +57,16 @@ pub(crate) struct DeclareConsumerBody {
     /// A queue is parked after this many failed attempts. 0, the default: no limit.
     #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub(crate) max_attempts: Option<u32>,
-    /// A lease without progress for this long is not extended, and its attempt has failed. Up to 24h, from feature level 5 on. 0s, the
+    /// A lease without progress for this long is not extended, and its attempt has failed. Up to 24h. 0s, the
     /// default: no limit.
     pub(crate) attempt_timeout: Option<DurationJson>,
-    /// No operation is leased before its time plus this. Up to 400d, from feature level 5 on; 0s by default. A shorter delay needs update.
+    /// No operation is leased before its time plus this. Up to 400d; 0s by default. A shorter delay needs update.
     /// Do not pull unless the response has at least this delay.
     pub(crate) delay: Option<DurationJson>,
-    /// The most leases that run at a time, for all workers together. From feature level 6 on. 0, the default: no limit.
+    /// The most leases that run at a time, for all workers together. 0, the default: no limit.
     #[cfg_attr(test, schemars(with = "Option<u32>", range(max = u32::MAX)))]
     pub(crate) max_leases: Option<LeaseLimitJson>,
-    /// The most operations that all workers together get, such as 100/s, 30/m or 1000/h. From feature level 6 on. 0/s, the default: no limit.
+    /// The most operations that all workers together get, such as 100/s, 30/m or 1000/h. 0/s, the default: no limit.
     #[cfg_attr(
         test,
         schemars(with = "Option<String>", pattern("^(0|[1-9][0-9]{0,8})/[smh]$"))

@@ -245,7 +245,7 @@ pub(crate) struct ConsumerQueueListJson<'a> {
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "LostTokens"))]
 pub(crate) struct LostLeaseTokensJson<'a> {
     pub(crate) lost: &'a [String],
-    /// false if the postponements of the request have counted as failed attempts, as below feature level 6; otherwise absent.
+    /// false if the postponements of the request have counted as failed attempts, as a leader of version 0.5.0 may do; otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) postponed: Option<bool>,
 }

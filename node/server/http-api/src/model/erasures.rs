@@ -5,6 +5,8 @@ use raftlog_proto::ERASURE_ENTRIES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
+use crate::openapi::schemas;
 use crate::strict::BoundedJsonArray;
 
 /// Selects the operations that match any of 1 to 1,000 subjects, prefixes and indexes. No text may begin with $.
@@ -19,12 +21,16 @@ pub(crate) struct EraseRequestBody {
     pub(crate) prefixes: Option<BoundedJsonArray<String, ERASURE_ENTRIES_MAX>>,
     #[cfg_attr(test, schemars(inner(range(min = 1))))]
     pub(crate) indexes: Option<BoundedJsonArray<u64, ERASURE_ENTRIES_MAX>>,
-    /// Only operations from before this time.
+    /// Only operations from before this time, also by their header original-time.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub(crate) before: Option<String>,
     /// Only operations up to this committed index.
     #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) through: u64,
+    /// Accept a prefix that ends inside a name, such as customers/7, and a time more than an hour ahead.
+    pub(crate) force: Option<bool>,
+    /// Do not search the operations after before for an earlier original-time.
+    pub(crate) ignore_original_time: Option<bool>,
 }
 
 /// An erasure that is committed.
@@ -49,6 +55,9 @@ pub(crate) struct ErasureProgressJson<'a> {
     pub(crate) members: Vec<MemberErasureProgressJson<'a>>,
     /// Places that may still have the data.
     pub(crate) not_checked: &'a [&'a str],
+    /// The cluster knows of an archive, which may still have the data. Only 'raftctl erase status' can check it.
+    #[cfg_attr(test, schemars(transform = schemas::added_later))]
+    pub(crate) has_archive: bool,
 }
 
 /// The progress of one member with an erasure.

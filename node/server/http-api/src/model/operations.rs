@@ -19,7 +19,7 @@ pub(crate) const PAGE_OPERATIONS_MAX: u64 = 1_000;
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "Operation"))]
 pub(crate) struct LoggedOperationJson<'a> {
-    /// In a lease: INDEX-TIME with the time in microseconds, to recognize a repeat.
+    /// In a lease: the key by which to recognize a repeat, also after a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "String"))]
     id: Option<LeasedOperationId<'a>>,
@@ -75,6 +75,9 @@ struct LeasedOperationId<'a>(&'a LoggedOperation);
 
 impl Serialize for LeasedOperationId<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if !self.0.derived_id.is_empty() {
+            return serializer.serialize_str(&self.0.derived_id);
+        }
         serializer.collect_str(&format_args!("{}-{}", self.0.index, self.0.time_micros))
     }
 }

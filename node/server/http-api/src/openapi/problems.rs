@@ -49,14 +49,13 @@ pub(super) const TOO_MANY_QUEUES: OpenApiErrorResponse = problem(
 pub(super) const CANNOT_SCHEDULE: OpenApiErrorResponse = problem(
     409,
     "CannotSchedule",
-    "NOT_APPLICABLE: a schedule cannot be set, because a member lacks --retain-all, or has another \
-     executor than none.",
+    "NOT_APPLICABLE: a schedule cannot be set, because a voter has a cap on its history.",
 );
 pub(super) const CANNOT_ERASE: OpenApiErrorResponse = problem(
     409,
     "CannotErase",
-    "NOT_APPLICABLE: a member lacks --allow-erasure or --retain-all, or has another executor than \
-     none.",
+    "NOT_APPLICABLE: a member lacks --allow-erasure, has a cap on its history, or has another \
+     executor than the default, none or log.",
 );
 pub(super) const GONE: OpenApiErrorResponse = problem(
     410,

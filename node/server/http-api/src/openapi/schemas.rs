@@ -196,7 +196,7 @@ pub(crate) enum HeadersSchema {}
 impl JsonSchema for HeadersSchema {
     schema_methods!(Some("Headers"), |_| json_schema!({
         "type": "object",
-        "description": "Up to 4 KiB in all. More than 16 need feature level 5.",
+        "description": "Up to 4 KiB in all.",
         "maxProperties": HEADERS_MAX,
         "propertyNames": {"pattern": "^[a-z0-9-]+$"},
         "additionalProperties": {"type": "string", "pattern": format!("^[^{CONTROL_CHARACTERS}]*$")},

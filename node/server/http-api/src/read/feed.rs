@@ -8,11 +8,14 @@
 //! the tail has dropped them, one member at a time reads them again for all.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use raftlog_net::streams::{BackpressuredHttpBodyWriter, LogTailCache, LogTailCachePool};
+use prometheus_client::metrics::gauge::Gauge;
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, LogTailCache, LogTailCachePool, progress_interval};
 use raftlog_proto::v1;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::batch::HttpEncodedBatch;
@@ -110,6 +113,7 @@ impl WatchFanoutGroup {
         own: &mut Option<ReplicatorResponseReader>,
         last: &HttpEncodedBatch,
         calls: &ReplicatorReadClient,
+        following: &Gauge,
     ) -> Option<SharedWatchSubscription> {
         let mut shared = lock(&self.feed);
         let running = shared
@@ -130,7 +134,9 @@ impl WatchFanoutGroup {
                 ..SharedWatchProgress::default()
             }));
             let tail = self.registry.tails.open();
-            calls.slot.spawn(fill(own, Arc::clone(&tail), sender));
+            calls
+                .slot
+                .spawn(fill(own, Arc::clone(&tail), sender, following.clone()));
             Arc::new(SharedUpstreamWatch { tail, head })
         });
         *shared = Arc::downgrade(&feed);
@@ -198,26 +204,51 @@ impl SharedWatchSubscription {
     }
 }
 
-/// Adds the messages of the watch to the tail until it fails, or nobody subscribes.
+/// Adds the messages of the watch to the tail until it fails, or nobody subscribes. The replicator counts a feed as one watch, so mere
+/// progress is held back here, for as long as the number of responses that are `following` the log demands.
 async fn fill(
     mut upstream: ReplicatorResponseReader,
     tail: Arc<LogTailCache<HttpEncodedBatch>>,
     head: watch::Sender<Arc<SharedWatchProgress>>,
+    following: Gauge,
 ) {
+    let publish = |batch: Arc<HttpEncodedBatch>| {
+        let after = head.borrow().through;
+        if batch.searched_through > after {
+            tail.push(after, Arc::clone(&batch));
+        }
+        head.send_replace(Arc::new(SharedWatchProgress {
+            through: batch.searched_through.max(after),
+            token: batch.token.clone(),
+            keep_alive: batch.last_index().is_none().then_some(batch),
+            failure: None,
+        }));
+    };
     let filling = async {
+        let mut progress = None;
+        let mut progress_due = Instant::now();
         loop {
-            let batch = Arc::new(upstream.expect_next().await?);
+            let mut next = pin!(upstream.expect_next());
+            // Each message covers what the one that is held back has searched.
+            let batch = match progress.take() {
+                None => next.await,
+                Some(held) => tokio::select! {
+                    biased;
+                    () = sleep_until(progress_due) => {
+                        publish(held);
+                        progress_due = Instant::now() + progress_interval(following.get());
+                        next.await
+                    }
+                    batch = &mut next => batch,
+                },
+            };
+            let batch = Arc::new(batch?);
             tail.advance_generation(batch.generation);
-            let after = head.borrow().through;
-            if batch.searched_through > after {
-                tail.push(after, Arc::clone(&batch));
+            if batch.last_index().is_none() && batch.searched_through > head.borrow().through {
+                progress = Some(batch);
+            } else {
+                publish(batch);
             }
-            head.send_replace(Arc::new(SharedWatchProgress {
-                through: batch.searched_through.max(after),
-                token: batch.token.clone(),
-                keep_alive: batch.last_index().is_none().then_some(batch),
-                failure: None,
-            }));
         }
     };
     let failed: Result<(), Status> = tokio::select! {

@@ -140,17 +140,11 @@ impl HttpWatchTask {
             self.after = self.after.max(batch.searched_through);
             self.limit -= count;
             let is_done = self.limit == 0 || self.after >= self.to;
-            let is_idle = batch.last_index().is_none()
-                && self.group.view.format == ReadResponseFormat::Events
-                && !is_done;
-            // A batch that was read to catch up carries the feed's token, which may be ahead of this client. Then no position is sent, and
-            // the client keeps its last ID.
-            let is_idle = is_idle && !id::is_ahead(&batch.token, self.after);
-            let idle = is_idle.then(|| {
-                let id = id::of_idle(&batch.token, self.after);
-                position_event(&id::with_expiry(id, self.after, batch.expiry))
-            });
-            write_budgeted(writer, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
+            write_budgeted(writer, text, &batch.share).await?;
+            if !is_done && self.needs_position(&batch) {
+                let id = id::with_expiry(id::of_idle(&batch.token, self.after), self.after, batch.expiry);
+                write_budgeted(writer, position_event(&id).as_bytes(), &batch.share).await?;
+            }
             if is_done {
                 // A browser reconnects with the last ID, and only gets its 204 if that has reached `to`.
                 let lacks_id = self.limit > 0 && batch.part(self.to - 1, self.to, 1).1 == 0;
@@ -170,9 +164,21 @@ impl HttpWatchTask {
                 && batch.commit_index.saturating_sub(self.after) <= NEAR_OPERATIONS
             {
                 // The group either takes the watch and returns a subscription, or leaves the watch for another try after the next batch.
-                self.subscription = self.group.subscribe(&mut self.own_watch, &batch, &self.calls);
+                self.subscription =
+                    self.group
+                        .subscribe(&mut self.own_watch, &batch, &self.calls, &self.following);
             }
         }
+    }
+
+    /// Whether only a further event can tell the client how far this batch has searched. A batch that was read to catch up carries the feed's
+    /// token, which may be ahead of this client. Then no position is sent, and the client keeps its last ID.
+    fn needs_position(&self, batch: &HttpEncodedBatch) -> bool {
+        self.group.view.format == ReadResponseFormat::Events
+            && match batch.last_index() {
+                None => !id::is_ahead(&batch.token, self.after),
+                Some(last) => last < self.after && id::is_at(&batch.token, self.after),
+            }
     }
 
     async fn next(

@@ -1,9 +1,9 @@
 //! The `id` of an event is a resume token, by which any replicator can tell whether its log is the same. Where there is none, as in an
 //! empty log, it is the index after which the stream goes on.
 //!
-//! Replicators of version 0.2.0 give a token only for the last operation of a message, so this file builds the others. A token is `1.`, and
-//! then the cluster, the index and the running hash, with 16 hex digits each. The tokens of a client that is limited to prefixes begin with
-//! `2.`, and have the time instead of the hash.
+//! A response may begin with a read, whose operations have no tokens, so this file builds them. A token is `1.`, and then the cluster, the
+//! index and the running hash, with 16 hex digits each. The tokens of a client that is limited to prefixes begin with `2.`, and have the
+//! time instead of the hash. The tokens of a watch with a filter may end with 14 more characters, which name that filter.
 //!
 //! A stream that has yet to pass over expired operations adds its `expired_through` and `expiry_checksum`, each after a `~`, because a
 //! browser reconnects with only the ID.
@@ -20,6 +20,7 @@ const DIGITS: usize = 16;
 const INDEX_AT: usize = WITH_HASH.len() + DIGITS;
 /// The index is followed by the hash or the time.
 const TOKEN_BYTES: usize = INDEX_AT + 2 * DIGITS;
+const FILTER_BYTES: usize = 14;
 
 /// The position in the log after which a response continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,10 +69,15 @@ impl SseResumePosition {
 }
 
 fn index_of(token: &str) -> Option<u64> {
-    let is_known =
-        (token.starts_with(WITH_HASH) || token.starts_with(WITH_TIME)) && token.len() == TOKEN_BYTES;
+    let is_known = (token.starts_with(WITH_HASH) || token.starts_with(WITH_TIME))
+        && [TOKEN_BYTES, TOKEN_BYTES + FILTER_BYTES].contains(&token.len());
     let digits = token.get(INDEX_AT..INDEX_AT + DIGITS).filter(|_| is_known)?;
     u64::from_str_radix(digits, 16).ok()
+}
+
+/// The part of a token that names its filter, or an empty text.
+fn filter_of(token: &str) -> &str {
+    token.get(TOKEN_BYTES..).unwrap_or_default()
 }
 
 /// The ID of an operation in a message with this token.
@@ -82,18 +88,30 @@ pub(super) fn of_operation(token: &str, operation: &LoggedOperation) -> String {
         operation.running_hash
     };
     match index_of(token).and_then(|_| token.get(..INDEX_AT)) {
-        Some(cluster) => format!("{cluster}{:016x}{proof:016x}", operation.index),
+        Some(cluster) => format!(
+            "{cluster}{:016x}{proof:016x}{}",
+            operation.index,
+            filter_of(token)
+        ),
         None => operation.index.to_string(),
     }
 }
 
 /// The ID of a stream that has passed the index `after`, and gets a message with this token.
 pub(super) fn of_idle(token: &str, after: u64) -> String {
-    if index_of(token) == Some(after) {
-        token.to_owned()
-    } else {
-        after.to_string()
+    match (token.get(WITH_TIME.len()..INDEX_AT), filter_of(token)) {
+        _ if is_at(token, after) => token.to_owned(),
+        // An index would continue with any filter. The time 0 is not checked.
+        (Some(cluster), filter) if after > 0 && !filter.is_empty() => {
+            format!("{WITH_TIME}{cluster}{after:016x}{:016x}{filter}", 0)
+        }
+        _ => after.to_string(),
     }
+}
+
+/// Whether the token is that of this index.
+pub(super) fn is_at(token: &str, after: u64) -> bool {
+    index_of(token) == Some(after)
 }
 
 /// Completes the ID of a stream that has passed the index `after`.
@@ -130,6 +148,10 @@ mod tests {
         let with_time = of_operation(&TOKEN.replace("1.", "2."), &operation);
         assert_eq!(with_time, "2.00000000000000aa000000000000000f00000000000000dd");
         assert_eq!(of_idle(TOKEN, 16), TOKEN);
+        let filtered = format!("{TOKEN}1filter_filter");
+        for id in [of_operation(&filtered, &operation), of_idle(&filtered, 15)] {
+            assert!(id.ends_with("1filter_filter") && is_at(&id, 15), "{id}");
+        }
         let expiry = HttpReportedExpiry {
             through: 30,
             checksum: 50,

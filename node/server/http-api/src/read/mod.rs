@@ -97,7 +97,7 @@ pub(crate) async fn operations(
     let mut upstream = calls.read(&read, format).await?;
     let mut first = upstream.next().await?;
     if page.is_some() || selection.limit.is_some() {
-        let expiry = first.as_ref().map(|batch| batch.expiry).unwrap_or_default();
+        let expiry = first.as_ref().map_or_default(|batch| batch.expiry);
         let response = respond(format, &calls.slot, pass, move |writer| match page {
             Some(page) => Box::pin(page.send(first, upstream, writer)),
             None => Box::pin(send(first, upstream, 0, writer)),
@@ -120,7 +120,7 @@ pub(crate) async fn operations(
             end
         }
     };
-    let expiry = first.as_ref().map(|batch| batch.expiry).unwrap_or_default();
+    let expiry = first.as_ref().map_or_default(|batch| batch.expiry);
     let due = if first.is_some() { through } else { 0 };
     let mut response = respond(format, &calls.slot, pass, move |writer| {
         Box::pin(send(first, upstream, due, writer))

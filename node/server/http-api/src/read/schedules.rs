@@ -5,8 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::Response;
-use raftlog_proto::{error, reason, v1};
-use tonic::Code;
+use raftlog_proto::v1;
 
 use super::subjects::serve_page;
 use crate::json::{self, TimestampJson};
@@ -48,11 +47,7 @@ pub(super) fn list_request(request: &Parts) -> Result<v1::ListSubjectsRequest, H
     })
 }
 
-fn encode(page: &v1::ListSubjectsResponse) -> Result<Vec<u8>, HttpProblem> {
-    if !page.lists_schedules {
-        let message = "this node's replicator is too old for schedules: upgrade all members";
-        return Err(error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message).into());
-    }
+fn encode(page: &v1::ListSubjectsResponse) -> Vec<u8> {
     let schedules = page.schedules.iter().map(|listed| ListedScheduleJson {
         subject: &listed.subject,
         name: &listed.name,
@@ -66,5 +61,5 @@ fn encode(page: &v1::ListSubjectsResponse) -> Result<Vec<u8>, HttpProblem> {
     let mut text = Vec::new();
     json::write_line(&mut text, &document);
     text.shrink_to_fit();
-    Ok(text)
+    text
 }

@@ -5,7 +5,7 @@ use tonic::Status;
 
 use super::batch::ReadResponseFormat;
 use super::selection::HttpLogReadOptions;
-use super::upstream::ReplicatorReadClient;
+use super::upstream::{ReplicatorReadClient, broken};
 
 /// Moves `from` to the first operation since the time of the selection. It may end up one beyond `to`.
 pub(super) async fn resolve(
@@ -49,7 +49,6 @@ pub(super) async fn resolve(
         calls.read(&read, ReadResponseFormat::Data).await?.next().await?
     };
     let index = first.map(|batch| batch.since_index).filter(|index| *index > 0);
-    let too_old = "this node's replicator is too old to read from a time: upgrade it, or ask another node";
-    selection.from = index.ok_or_else(|| Status::unimplemented(too_old))?;
+    selection.from = index.ok_or_else(broken)?;
     Ok(())
 }

@@ -25,7 +25,7 @@ pub(crate) async fn list(
     State(shared): State<Arc<HttpApiState>>,
     request: Parts,
 ) -> Result<Response, HttpProblem> {
-    serve_page(&shared, &request, list_request, |page| Ok(encode(page))).await
+    serve_page(&shared, &request, list_request, encode).await
 }
 
 /// Serves a request that is one call of `ListSubjects`.
@@ -33,7 +33,7 @@ pub(super) async fn serve_page(
     shared: &HttpApiState,
     request: &Parts,
     parse: fn(&Parts) -> Result<v1::ListSubjectsRequest, HttpProblem>,
-    to_json: fn(&v1::ListSubjectsResponse) -> Result<Vec<u8>, HttpProblem>,
+    to_json: fn(&v1::ListSubjectsResponse) -> Vec<u8>,
 ) -> Result<Response, HttpProblem> {
     let pass = shared.admit(LIST_SUBJECTS.route.rpc, request).await?;
     let list = parse(request)?;
@@ -41,7 +41,7 @@ pub(super) async fn serve_page(
         reader.check_list(&list)
     })?;
     let (page, mut share) = calls.list_subjects(&list).await?;
-    let text = to_json(&page)?;
+    let text = to_json(&page);
     share.shrink_to(text.len());
     Ok(respond(
         ReadResponseFormat::Page,

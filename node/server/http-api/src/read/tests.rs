@@ -113,7 +113,7 @@ impl ReplicatorReadBackend for MockReadBackend {
         let mut fails = self.fails.subscribe();
         let sending = async move {
             // The first message is a keep-alive message.
-            for index in from - 1.. {
+            for index in from - 1..=u64::MAX {
                 let commit_index = *commits.wait_for(|commit| *commit >= index).await.unwrap();
                 let message = v1::WatchResponse {
                     operations: Vec::from_iter((index >= from).then(|| operation(index, data_bytes))),

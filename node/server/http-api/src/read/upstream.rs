@@ -211,10 +211,8 @@ impl ReplicatorResponseReader {
                 ..Default::default()
             }),
         };
-        // A replicator that does not say how far it has searched ignores filters.
-        let message = message.ok().filter(|message| message.searched_through.is_some());
         Ok(Some(HttpEncodedBatch::encode(
-            message.ok_or_else(broken)?,
+            message.map_err(|_| broken())?,
             self.format,
             share,
         )))

@@ -107,7 +107,8 @@ pub(super) fn expects_reply(headers: &HeaderMap) -> bool {
     preferences.any(|preference| preference.trim().eq_ignore_ascii_case("reply"))
 }
 
-fn is_dead_letter(attributes: &CloudEventAttributes) -> bool {
+/// Whether a CloudEvent with these attributes, or the operation with these headers, is a dead letter of Knative.
+pub fn is_dead_letter(attributes: &BTreeMap<String, String>) -> bool {
     attributes.keys().any(|name| name.starts_with(DEAD_LETTER_PREFIX))
 }
 

@@ -23,7 +23,7 @@ use crate::model::{endpoints, parameters};
 use crate::parameters::{UrlQueryParameters, invalid_parameter};
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
-pub use cloud_event::{CloudEventError, cloud_event_operation};
+pub use cloud_event::{CloudEventError, cloud_event_operation, is_dead_letter};
 
 /// The form of a request's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -241,9 +241,14 @@ impl fmt::Display for RaftNotice {
                 )
             }
             Self::FeatureLevelRaised { node, from, to } => {
+                let why = if *to == FeatureLevel::SERVED_MIN {
+                    "this version serves at no lower level"
+                } else {
+                    "every member supports it"
+                };
                 write!(
                     f,
-                    "Leader Node {node} raises the cluster's feature level from {from} to {to}, as every member supports it"
+                    "Leader Node {node} raises the cluster's feature level from {from} to {to}, as {why}"
                 )
             }
             Self::FeatureLevelUnsupported {
@@ -252,7 +257,7 @@ impl fmt::Display for RaftNotice {
                 supports,
             } => {
                 let why = supports.check(*level).err();
-                let why = why.map(|why| why.to_string()).unwrap_or_default();
+                let why = why.map_or_default(|why| why.to_string());
                 write!(f, "Node {node} cannot follow any more: {why}")
             }
         }

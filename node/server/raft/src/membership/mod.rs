@@ -181,7 +181,7 @@ impl MembershipConfig {
 /// The highest value that a majority of `values` has reached; 0 if there are none.
 fn majority_value<T: Ord + Copy + Default>(values: impl Iterator<Item = T>) -> T {
     // Every event asks for a quorum, so usual clusters need no allocation.
-    let mut values: SmallVec<[T; 8]> = values.collect();
+    let mut values: SmallVec<T, 8> = values.collect();
     values.sort_unstable_by_key(|&value| Reverse(value));
     values.get(values.len() / 2).copied().unwrap_or_default()
 }

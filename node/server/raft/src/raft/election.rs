@@ -11,6 +11,7 @@ use crate::application::RaftApplication;
 use crate::durability::PersistTicket;
 use crate::effect::{ElectionCause, RaftNotice};
 use crate::ids::{LogIndex, MemberId, Term};
+use crate::log::ControlPayload;
 use crate::membership::MembershipConfig;
 use crate::message::{RaftMessageBody, RequestVote, VoteResponse};
 
@@ -130,8 +131,7 @@ impl<A: RaftApplication> Raft<A> {
             VoteResponse::Granted
         };
         if request.pre_vote && up_to_date {
-            // A candidate of an earlier version reads any other term than its own as a rejection, which is right for a
-            // vote that depends on others.
+            // Only a plain grant carries the requested term: the candidate adopts the term of any other response.
             let term = if self.integrity.is_suspect {
                 self.term
             } else {
@@ -281,7 +281,9 @@ impl<A: RaftApplication> Raft<A> {
             term: self.term,
             by,
         });
-        self.append_noop();
+        self.plan_founding_raise(now);
+        // The entry that begins a leader's term (Raft 8).
+        self.append_control(ControlPayload::Noop);
     }
 }
 

@@ -1,38 +1,46 @@
-//! Feature levels in consensus (see [`crate::feature`]). A leader raises the level once all members and their replicators have supported
-//! a higher level for a while, and have just confirmed that. A member that does not support the level reports that, and ignores messages
-//! of that level. A cluster that keeps all operations also needs a command to go beyond [`FeatureLevel::AUTOMATIC_WITH_HISTORY`].
+//! Feature levels in consensus (see [`crate::feature`]). A leader raises the level for one of two reasons:
+//!
+//! - The cluster is new, or a command asks for it. The leader appends the highest level that all members support, once they have just
+//!   confirmed that.
+//! - The level is below [`FeatureLevel::SERVED_MIN`]. The leader appends that level without asking anybody, and admits nothing until it is
+//!   committed.
+//!
+//! A member that does not support the level reports that, and ignores messages of that level.
 
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::leader::{PlannedFeatureLevelRaise, ReadOnlyLeaderState};
+use super::leader::ReadOnlyLeaderState;
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
-use crate::config::RaftConfig;
 use crate::effect::RaftNotice;
 use crate::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
-use crate::ids::{LogIndex, MemberId};
-use crate::log::{ControlPayload, RaftEntry, RaftLog, RaftLogState};
+use crate::ids::{MemberId, OperationIndex};
+use crate::log::{ControlPayload, RaftEntry, RaftLogState};
 use crate::membership::RaftMember;
 use crate::message::RaftMessageBody;
 
-/// The state about feature levels that a member has in any role.
-#[derive(Debug)]
-pub(super) struct FeatureLevelState {
-    /// A level in use by others that this member does not support.
-    pub(super) unsupported: Option<FeatureLevel>,
-    /// Set if this process has taken part in the bootstrap of its cluster, and knows of no older version in it. There is then no upgrade
-    /// that anyone could want to undo, so the level is raised without the delay. Clients wait for that until this time.
-    pub(super) bootstrap_until: Option<MonotonicTime>,
+/// A leader's plan to raise the level to the highest that all members support.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PlannedRaise {
+    cause: RaiseCause,
+    /// The round in which all members have to confirm their support; `None` while one of them blocks the raise.
+    round: Option<u64>,
 }
 
-impl FeatureLevelState {
-    pub(super) fn new(config: &RaftConfig, log: &RaftLog<impl RaftLogState>, now: MonotonicTime) -> Self {
-        let is_founder = log.last().index == LogIndex(0) && log.configuration().is_voter(config.id);
-        Self {
-            unsupported: None,
-            bootstrap_until: is_founder.then(|| now + config.bootstrap_wait),
-        }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RaiseCause {
+    /// The cluster is new, so there is no upgrade that anyone could want to undo. Until this time, the leader waits for all members and
+    /// their replicators, so that its first clients find them.
+    Founding { waits_until: MonotonicTime },
+    /// A command has asked for the raise.
+    Command,
+}
+
+impl PlannedRaise {
+    /// Whether the cluster is new, and no longer waits for the members and replicators that are late.
+    fn is_overdue(self, now: MonotonicTime) -> bool {
+        matches!(self.cause, RaiseCause::Founding { waits_until } if now >= waits_until)
     }
 }
 
@@ -50,7 +58,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// The feature level that other members use and this member does not support, if any.
     pub fn unsupported_feature_level(&self) -> Option<FeatureLevel> {
-        self.levels.unsupported
+        self.unsupported_level
     }
 
     /// The feature levels that a member supports: this member, or a follower that has responded to this leader.
@@ -74,18 +82,27 @@ impl<A: RaftApplication> Raft<A> {
         self.raise_feature_level(now);
     }
 
-    /// The time until which clients of a new cluster wait for its feature level; `None` if they do not.
-    pub fn bootstrap_wait_until(&self, now: MonotonicTime) -> Option<MonotonicTime> {
-        let until = self.levels.bootstrap_until?;
-        let level = self.committed_feature_level();
-        (now < until && level == FeatureLevel::FIRST && level < self.config.supported_levels.max())
-            .then_some(until)
+    /// The cluster's level, as far as this member knows. It is above the committed level of a member that has yet to receive a raise.
+    pub fn cluster_feature_level(&self) -> FeatureLevel {
+        self.committed_feature_level().max(self.heard_level)
     }
 
-    /// Whether this leader's log raises the level with an uncommitted entry. Until the commit, the upgrade can still be undone, so no entry
-    /// of the new level is appended: an old version could not read it, even after a truncation.
+    /// Whether the committed level is one at which a cluster serves.
+    pub fn has_served_level(&self) -> bool {
+        self.committed_feature_level() >= self.lowest_served_level()
+    }
+
+    /// Every binary supports [`FeatureLevel::SERVED_MIN`]. Tests make the data of earlier levels with members that do not.
+    fn lowest_served_level(&self) -> FeatureLevel {
+        FeatureLevel::SERVED_MIN.min(self.config.supported_levels.max())
+    }
+
+    /// Whether this leader is below the levels at which a cluster serves, or its log raises the level with an uncommitted entry. Until the
+    /// commit, the upgrade can still be undone, so no entry of the new level is appended: the previous version could not read it, even after
+    /// a truncation.
     pub(super) fn is_raising(&self) -> bool {
-        self.is_leader() && self.feature_level() != self.committed_feature_level()
+        self.is_leader()
+            && (!self.has_served_level() || self.feature_level() != self.committed_feature_level())
     }
 
     /// Why this leader's committed feature level is below the highest of its version; `None` if it is not, and on other members.
@@ -97,107 +114,96 @@ impl<A: RaftApplication> Raft<A> {
         if self.feature_level() >= self.config.supported_levels.max() {
             return None;
         }
-        Some(match (leading.common_level(now), leading.state.raising) {
+        Some(match (leading.common_level(now), leading.state.planned_raise) {
             (Err(blocker), _) => blocker,
-            (Ok(_), Some(raising)) if self.permitted_level(raising) <= self.feature_level() => {
-                FeatureLevelBlocker::Command
-            }
-            (Ok(_), Some(PlannedFeatureLevelRaise { due, .. })) if now < due => {
-                FeatureLevelBlocker::Delay(due - now)
-            }
-            (Ok(_), _) => FeatureLevelBlocker::Raising,
+            (Ok(_), Some(_)) => FeatureLevelBlocker::Raising,
+            (Ok(_), None) => FeatureLevelBlocker::Command,
         })
     }
 
-    /// The level that this leader may append after the delay.
-    fn permitted_level(&self, raising: PlannedFeatureLevelRaise) -> FeatureLevel {
-        let keeps_history = self.config.retain_all
-            || self
-                .progress()
-                .any(|(_, progress)| progress.reported.history_after.is_some());
-        if keeps_history && !raising.is_approved {
-            raising.level.min(FeatureLevel::AUTOMATIC_WITH_HISTORY)
-        } else {
-            raising.level
+    /// Plans the raise of a new cluster, if this member has just become the leader of one. The log shows that, so it survives restarts.
+    pub(super) fn plan_founding_raise(&mut self, now: MonotonicTime) {
+        let is_empty = self.log.operation_index_at(self.log.last().index) == OperationIndex(0);
+        if is_empty && self.feature_level() == FeatureLevel::FIRST {
+            let waits_until = now + self.config.bootstrap_wait;
+            self.plan_raise(RaiseCause::Founding { waits_until });
         }
     }
 
-    /// Ends the delay before the feature level is raised, and the wait for a command, if all members support a higher level.
-    pub fn end_feature_level_delay(&mut self, now: MonotonicTime) {
+    /// Raises the feature level as far as all members support it. The request lapses as soon as one of them blocks it.
+    pub fn request_feature_level_raise(&mut self, now: MonotonicTime) {
         self.expire(now);
-        self.raise_feature_level(now);
-        if let RoleState::Leader(leader_state) = &mut self.role
-            && let Some(raising) = &mut leader_state.raising
-        {
-            raising.due = raising.due.min(now);
-            raising.is_approved = true;
-        }
+        self.plan_raise(RaiseCause::Command);
         self.raise_feature_level(now);
     }
 
-    /// Raises the level to the highest that all members support, if that is due.
+    fn plan_raise(&mut self, cause: RaiseCause) {
+        if let RoleState::Leader(leader_state) = &mut self.role {
+            let plan = PlannedRaise { cause, round: None };
+            leader_state.planned_raise.get_or_insert(plan);
+        }
+    }
+
+    /// Appends a raise of the level, if one is due.
     pub(super) fn raise_feature_level(&mut self, now: MonotonicTime) {
         let level = self.feature_level();
         if self.config.supported_levels.max() <= level {
             return;
         }
-        let Some(common) = self.leader_view().map(|leading| leading.common_level(now)) else {
+        let confirmed = self.advance_planned_raise(now);
+        // The next leader raises the level itself.
+        if !self.is_leader() || !self.term_has_commit() || self.is_transferring() {
             return;
-        };
-        if matches!(
-            common,
-            Err(FeatureLevelBlocker::OldNode(_) | FeatureLevelBlocker::OldReplicator(_))
-        ) {
-            self.levels.bootstrap_until = None;
         }
-        let is_founding = self.levels.bootstrap_until.is_some() && level == FeatureLevel::FIRST;
-
-        let RoleState::Leader(leader_state) = &mut self.role else {
+        let Some(to) = confirmed.or_else(|| self.forced_level(now)) else {
             return;
         };
-        let Ok(common) = common else {
-            leader_state.raising = None;
-            return;
-        };
-        let due = if is_founding {
-            now
-        } else {
-            now + self.config.feature_level_delay
-        };
-        // Each level has a delay of its own, because it excludes other versions.
-        leader_state.raising.take_if(|raising| raising.level != common);
-        let mut raising = *leader_state.raising.get_or_insert(PlannedFeatureLevelRaise {
-            level: common,
-            due,
-            is_approved: is_founding,
-            round: None,
+        if confirmed.is_some()
+            && let RoleState::Leader(leader_state) = &mut self.role
+        {
+            leader_state.planned_raise = None;
+        }
+        self.append_control(ControlPayload::FeatureLevel(to));
+        self.notice(RaftNotice::FeatureLevelRaised {
+            node: self.own_node(),
+            from: level,
+            to,
         });
-        let permitted = self.permitted_level(raising);
-        if now < raising.due || permitted <= level {
-            return;
-        }
+    }
+
+    /// Asks the members to confirm the planned raise, or drops the plan if one of them blocks it. Returns the level once all have confirmed.
+    fn advance_planned_raise(&mut self, now: MonotonicTime) -> Option<FeatureLevel> {
+        let leading = self.leader_view()?;
+        let mut plan = leading.state.planned_raise?;
+        let common = leading.common_level(now);
         let RoleState::Leader(leader_state) = &mut self.role else {
-            return;
+            return None;
         };
-        let round = *raising.round.get_or_insert_with(|| leader_state.request_round());
-        leader_state.raising = Some(raising);
+        let Ok(level) = common else {
+            // A founder that is late may still come.
+            let lapses =
+                plan.cause == RaiseCause::Command || matches!(common, Err(FeatureLevelBlocker::OldNode(_)));
+            plan.round = None;
+            leader_state.planned_raise = (!lapses).then_some(plan);
+            return None;
+        };
+        let round = *plan.round.get_or_insert_with(|| leader_state.request_round());
+        leader_state.planned_raise = Some(plan);
         let is_confirmed = self
             .progress()
             .all(|(_, progress)| progress.acknowledged.round >= round);
         plant!(LevelRaisedEarly, let is_confirmed = true);
-        // The next leader raises the level itself.
-        if !is_confirmed || !self.term_has_commit() || self.is_transferring() {
-            return;
-        }
-        if let RoleState::Leader(leader_state) = &mut self.role {
-            leader_state.raising = None;
-        }
-        self.append_control(ControlPayload::FeatureLevel(permitted));
-        self.notice(RaftNotice::FeatureLevelRaised {
-            node: self.own_node(),
-            from: level,
-            to: permitted,
-        });
+        is_confirmed.then_some(level)
+    }
+
+    /// The level that this leader has to append in order to serve, unless the planned raise is about to get there.
+    fn forced_level(&self, now: MonotonicTime) -> Option<FeatureLevel> {
+        let is_near = |plan: PlannedRaise| {
+            plan.cause != RaiseCause::Command && (plan.round.is_some() || !plan.is_overdue(now))
+        };
+        let is_planned = self.leader_state()?.planned_raise.is_some_and(is_near);
+        let lowest = self.lowest_served_level();
+        (self.feature_level() < lowest && !is_planned).then_some(lowest)
     }
 
     /// Whether this member supports the feature level of a message. If not, it neither responds, nor votes, nor appends
@@ -208,8 +214,8 @@ impl<A: RaftApplication> Raft<A> {
         if level <= supports.max() {
             return true;
         }
-        if self.levels.unsupported != Some(level) {
-            self.levels.unsupported = Some(level);
+        if self.unsupported_level != Some(level) {
+            self.unsupported_level = Some(level);
             let node = self.own_node();
             self.notice(RaftNotice::FeatureLevelUnsupported {
                 node,
@@ -230,16 +236,14 @@ impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
         for member in self.log.configuration().members() {
             match self.level_of(now, member) {
                 Ok(level) => common = common.map(|common| common.min(level)),
-                Err(old @ (FeatureLevelBlocker::OldNode(_) | FeatureLevelBlocker::OldReplicator(_))) => {
-                    return Err(old);
-                }
+                Err(old @ FeatureLevelBlocker::OldNode(_)) => return Err(old),
                 Err(blocker) => common = common.and(Err(blocker)),
             }
         }
         common
     }
 
-    /// The highest level that a member and its replicator support, if that is above the cluster's.
+    /// The highest level that a member supports, if that is above the cluster's. A replicator that is connected has the version of its node.
     fn level_of(&self, now: MonotonicTime, member: &RaftMember) -> Result<FeatureLevel, FeatureLevelBlocker> {
         let node = member.node;
         let current = self.log.state().feature_level();
@@ -255,21 +259,15 @@ impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
         if highest <= current || !highest.is_used() {
             return Err(FeatureLevelBlocker::OldNode(node));
         }
-        // The rehearsed level does not concern replicators.
-        if current >= FeatureLevel::LATEST {
-            return Ok(highest);
-        }
-        plant!(LevelWithoutReplicator, return Ok(highest));
-        match progress.map_or(self.health.replicator_level, |progress| {
+        let replicator_level = progress.map_or(self.health.replicator_level, |progress| {
             progress.reported.replicator_level
-        }) {
-            None => Err(FeatureLevelBlocker::NoReplicator(node)),
-            Some(level) if level <= current || !level.is_used() => {
-                Err(FeatureLevelBlocker::OldReplicator(node))
-            }
-            Some(level) if level < FeatureLevel::LATEST => Ok(highest.min(level)),
-            Some(_) => Ok(highest),
+        });
+        // A late replicator of a new cluster has nothing to go back to.
+        let is_overdue = self.state.planned_raise.is_some_and(|plan| plan.is_overdue(now));
+        if replicator_level.is_none() && !is_overdue {
+            return Err(FeatureLevelBlocker::NoReplicator(node));
         }
+        Ok(highest)
     }
 }
 

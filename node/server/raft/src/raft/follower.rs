@@ -114,7 +114,7 @@ impl<A: RaftApplication> Raft<A> {
             self.integrity.rejection = None;
         }
         if has_entries {
-            self.levels.unsupported = None;
+            self.unsupported_level = None;
         }
         plant!(TailCutWithoutConflict if (self.log.committed()..self.log.last().index).contains(&verified), self.truncate(verified + 1));
         let own_commit = commit.min(verified);
@@ -144,7 +144,7 @@ impl<A: RaftApplication> Raft<A> {
         if self.leader != Some(leader) {
             // The rejection concerned another leader's entries.
             self.integrity.rejection = None;
-            self.levels.unsupported = None;
+            self.unsupported_level = None;
             self.become_follower(Some(leader));
             self.notice(RaftNotice::FollowsLeader {
                 node: self.own_node(),
@@ -318,7 +318,7 @@ impl<A: RaftApplication> Raft<A> {
             history_after: self.history_after(),
             execution_fails: self.health.execution_fails_since.is_some(),
             replicator_level: self.health.replicator_level,
-            has_executor: self.health.has_executor,
+            executor: self.health.executor,
             is_watched: self.health.is_watched,
         }
     }

@@ -6,7 +6,7 @@ use raftlog_time::MonotonicTime;
 
 use crate::feature::FeatureLevel;
 use crate::ids::LogIndex;
-use crate::message::StorageFullStatus;
+use crate::message::{ReportedExecutor, StorageFullStatus};
 
 /// A leader whose replicator has not executed for this long transfers leadership. A restart of the replicator, or a few failed attempts,
 /// take less. Meanwhile the other replicators reach the same operation, and the leader learns whether they fail at it, too.
@@ -28,7 +28,7 @@ pub(super) struct LocalMemberHealth {
     pub(super) next_unfit_transfer: Option<MonotonicTime>,
     /// The highest feature level that the replicator supports, while it is connected.
     pub(super) replicator_level: Option<FeatureLevel>,
-    pub(super) has_executor: bool,
+    pub(super) executor: ReportedExecutor,
     /// Clients watch the replicator.
     pub(super) is_watched: bool,
     /// The runtime has entries to append before leadership moves.

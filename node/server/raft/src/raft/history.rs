@@ -27,12 +27,12 @@ const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct HistoryRetentionState {
-    /// The log on disk begins after this entry, which is at or before the base. Only used with `retain_all`.
+    /// The log on disk begins after this entry, which is at or before the base. Only used while the member keeps its history.
     pub(super) start: LastCompactedEntryInfo,
     /// The history begins after this entry, if it has moved to the application.
     moved_after: Option<LogIndex>,
-    /// The last leader was of a version that transfers leadership to a member with older entries.
-    pub(super) leader_transfers_for_history: bool,
+    /// A follower that needs older entries than this leader has waits for a voter that may have them.
+    awaits_holders: bool,
     next_transfer: MonotonicTime,
 }
 
@@ -41,16 +41,35 @@ impl HistoryRetentionState {
         Self {
             start,
             moved_after: None,
-            leader_transfers_for_history: false,
+            awaits_holders: true,
             next_transfer: MonotonicTime(0),
         }
     }
 }
 
 impl<A: RaftApplication> Raft<A> {
+    /// Whether this member keeps its whole log.
+    pub fn keeps_history(&self) -> bool {
+        self.config.keeps_history
+    }
+
+    /// Reports whether this member keeps its whole log from now on.
+    pub fn set_keeps_history(&mut self, keeps_history: bool) {
+        if self.config.keeps_history != keeps_history {
+            self.config.keeps_history = keeps_history;
+            self.require_snapshots();
+        }
+    }
+
+    /// Reports whether followers of this leader wait for [a voter with older entries](Self::history_holder). If not, they get its snapshot
+    /// at once, and look for the earlier operations themselves.
+    pub fn set_awaits_history_holders(&mut self, awaits_holders: bool) {
+        self.history.awaits_holders = awaits_holders;
+    }
+
     /// The entry after which the log on disk begins.
     pub fn history_start(&self) -> &LastCompactedEntryInfo {
-        if self.config.retain_all {
+        if self.config.keeps_history {
             &self.history.start
         } else {
             self.log.base()
@@ -83,16 +102,16 @@ impl<A: RaftApplication> Raft<A> {
     /// The entry after which this member's history begins, for its leader; `None` unless it keeps its whole log.
     pub(super) fn history_after(&self) -> Option<LogIndex> {
         plant!(HistoryGapAccepted, return None);
-        self.config.retain_all.then_some(self.own_history_after())
+        self.config.keeps_history.then_some(self.own_history_after())
     }
 
     /// Whether this leader keeps all entries before its base, and sends them to that follower.
     pub fn sends_history_to(&self, member: MemberId) -> bool {
-        self.config.retain_all
+        self.config.keeps_history
             && self.history.moved_after.is_none()
             && self
                 .leader_view()
-                .is_some_and(|leading| leading.retains_all(member))
+                .is_some_and(|leading| leading.keeps_history(member))
     }
 
     /// Followers whose next entry this leader no longer sends need a snapshot.
@@ -119,7 +138,7 @@ impl<A: RaftApplication> Raft<A> {
 
         let has_nothing =
             self.log.committed() == start || self.log.committed_operations() == OperationIndex(0);
-        !(self.holds(position) || has_nothing && self.history.leader_transfers_for_history)
+        !(self.holds(position) || has_nothing)
     }
 
     /// Whether the log has reached this committed entry, so that a snapshot which ends there skips nothing.
@@ -146,7 +165,7 @@ impl<A: RaftApplication> Raft<A> {
     /// oldest entries, or one that may have some because it has not responded yet. Voters that the follower or any learner replaces do not
     /// count.
     fn voter_with_history_for(&self, member: MemberId) -> Option<MemberId> {
-        let peers = &self.leader_state()?.peers;
+        let peers = &self.leader_state().filter(|_| self.history.awaits_holders)?.peers;
         let own = self.own_history_after();
         let needs_history = |progress: &&FollowerProgress| {
             progress.needs_snapshot() && progress.reported.history_after.is_some_and(|after| after < own)

@@ -6,6 +6,7 @@ use std::mem;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
+use super::feature_level::PlannedRaise;
 use super::follower::FollowerState;
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, LocalMemberHealth};
 use super::reads::LeaderReadIndexQueue;
@@ -14,9 +15,8 @@ use super::{FollowerProgress, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::config::RaftConfig;
 use crate::effect::{ElectionCause, RaftEffect, RaftNotice};
-use crate::feature::FeatureLevel;
-use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
-use crate::log::{ControlPayload, RaftLog, RaftLogState};
+use crate::ids::{LogIndex, MemberId, RequestId, Term};
+use crate::log::{RaftLog, RaftLogState};
 use crate::membership::MembershipConfig;
 use crate::membership::change::MembershipChangeRejection;
 use crate::message::StorageFullStatus;
@@ -51,21 +51,7 @@ pub(super) struct LeaderState {
     /// Requests that wait for the open membership change.
     pub(super) pending_changes: Vec<RequestId>,
     pub(super) reads: LeaderReadIndexQueue,
-    /// Set while all members support a higher feature level.
-    pub(super) raising: Option<PlannedFeatureLevelRaise>,
-}
-
-/// A planned raise of the feature level. It exists while all members support a higher level.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct PlannedFeatureLevelRaise {
-    /// The level that the delay is for.
-    pub(super) level: FeatureLevel,
-    /// The end of the delay.
-    pub(super) due: MonotonicTime,
-    /// Whether a command has asked for the level, or the cluster is new.
-    pub(super) is_approved: bool,
-    /// After the delay, the round in which all members have to confirm their support.
-    pub(super) round: Option<u64>,
+    pub(super) planned_raise: Option<PlannedRaise>,
 }
 
 /// A read-only view of a leader, for queries about its followers. The modules `lease`, `reserves`, `watchdog` and `feature_level` add
@@ -110,7 +96,7 @@ impl<'a, S: RaftLogState> ReadOnlyLeaderState<'a, S> {
     }
 
     /// Whether that follower has reported that it keeps its whole log.
-    pub(super) fn retains_all(&self, id: MemberId) -> bool {
+    pub(super) fn keeps_history(&self, id: MemberId) -> bool {
         self.peer(id)
             .is_some_and(|progress| progress.reported.history_after.is_some())
     }
@@ -143,7 +129,7 @@ impl LeaderState {
             sent_timeout_now: false,
             pending_changes: Vec::new(),
             reads: LeaderReadIndexQueue::default(),
-            raising: None,
+            planned_raise: None,
         }
     }
 
@@ -241,15 +227,6 @@ impl<A: RaftApplication> Raft<A> {
             self.effects.push(RaftEffect::ReadReady(id, None));
         }
         self.timer.reset(now, &self.config);
-    }
-
-    /// Appends the entry that begins a leader's term (Raft 8).
-    pub(super) fn append_noop(&mut self) {
-        // A cluster with operations is not new any more: an earlier leader may have served clients for any length of time.
-        if self.log.operation_index_at(self.log.last().index) > OperationIndex(0) {
-            self.levels.bootstrap_until = None;
-        }
-        self.append_control(ControlPayload::Noop);
     }
 
     /// Advances the commit index to the highest entry that a quorum has on disk, if it is of the current term (Raft

@@ -30,14 +30,14 @@ use crate::application::{RaftApplication, RaftEffectOf, RaftMessageOf};
 use crate::config::RaftConfig;
 use crate::durability::{DurabilityTracker, HardState, PersistTicket};
 use crate::effect::{ElectionCause, PersistRequest, RaftEffect, RaftNotice};
+use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::load::WriteLoadMeter;
 use crate::log::{RaftLog, RaftLogState as _};
 use crate::membership::{LeaderInfo, MembershipConfig};
-use crate::message::{RaftMessage, RaftMessageBody, RunningHashAtEntry};
+use crate::message::{RaftMessage, RaftMessageBody, ReportedExecutor, RunningHashAtEntry};
 use divergence::{LogHashComparer, LogIntegrityState};
 use election::VoteTracker;
-use feature_level::FeatureLevelState;
 use follower::FollowerState;
 pub use health::ExhaustedStorageKind;
 use health::LocalMemberHealth;
@@ -76,7 +76,10 @@ pub struct Raft<A: RaftApplication> {
     unwritten: UnpersistedRaftChanges<A>,
     health: LocalMemberHealth,
     integrity: LogIntegrityState,
-    levels: FeatureLevelState,
+    /// A feature level in use by others that this member does not support.
+    unsupported_level: Option<FeatureLevel>,
+    /// The highest committed level that another member has stated in a message.
+    heard_level: FeatureLevel,
     load: WriteLoadMeter,
     reads: LocalReadIndexState,
     transfer: Option<LeadershipTransfer>,
@@ -169,7 +172,8 @@ impl<A: RaftApplication> Raft<A> {
             },
             health: LocalMemberHealth::default(),
             integrity: LogIntegrityState::default(),
-            levels: FeatureLevelState::new(&config, &log, now),
+            unsupported_level: None,
+            heard_level: FeatureLevel::FIRST,
             load: WriteLoadMeter::default(),
             reads: LocalReadIndexState::default(),
             transfer: None,
@@ -383,6 +387,7 @@ impl<A: RaftApplication> Raft<A> {
         if message.term > TERM_MAX || !self.supports_message(message.level, &message.body) {
             return;
         }
+        self.heard_level = self.heard_level.max(message.level);
         self.application
             .received(now, &message, self.term, self.leader, self.log.state_mut());
         let from = message.from;
@@ -393,11 +398,7 @@ impl<A: RaftApplication> Raft<A> {
                 pre_vote,
                 response: answer,
             } => self.handle_vote(now, from, term, pre_vote, answer),
-            RaftMessageBody::AppendEntries(request) => {
-                // Versions that send no attachment do not support keeping the whole log either.
-                self.history.leader_transfers_for_history = message.attachment.is_some();
-                self.handle_append_entries(now, from, term, request);
-            }
+            RaftMessageBody::AppendEntries(request) => self.handle_append_entries(now, from, term, request),
             RaftMessageBody::AppendEntriesResponse(response) => {
                 self.observe_term(now, term);
                 let of_this_term = term == self.term;
@@ -463,9 +464,9 @@ impl<A: RaftApplication> Raft<A> {
         self.health.full.executes_all = executes_all;
     }
 
-    /// Reports whether the local replicator has an executor. Consensus only passes that on to the leader.
-    pub fn set_has_executor(&mut self, has_executor: bool) {
-        self.health.has_executor = has_executor;
+    /// Reports the executor of the local replicator. Consensus only passes that on to the leader.
+    pub fn set_executor(&mut self, executor: ReportedExecutor) {
+        self.health.executor = executor;
     }
 
     /// Reports since when the local replicator cannot execute operations; `None` while it can. After a while, a leader transfers leadership
@@ -527,7 +528,7 @@ impl<A: RaftApplication> Raft<A> {
         let attachment = self.application.attachment(now, self.log.state());
         for effect in &mut self.effects {
             if let RaftEffect::Send(message) = effect {
-                message.attachment = attachment;
+                message.attachment.clone_from(&attachment);
             }
         }
         std::mem::take(&mut self.effects)

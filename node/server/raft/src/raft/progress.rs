@@ -12,7 +12,7 @@ use super::health::EXECUTION_FAILURE_TIMEOUT;
 use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, OperationIndex};
 use crate::log::{LastCompactedEntryInfo, RaftLog, RaftLogState};
-use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadIndexResponse};
+use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadIndexResponse, ReportedExecutor};
 
 /// The window of a follower whose connection keeps breaking does not shrink below this many bytes.
 const WINDOW_BYTES_MIN: usize = 64 << 10;
@@ -93,15 +93,15 @@ pub struct AcknowledgedHeartbeatRound {
     pub at: MonotonicTime,
 }
 
-/// A follower's description of itself in its latest response. All fields are `None` or `false` until it has responded to this leader.
+/// A follower's description of itself in its latest response. All fields have their defaults until it has responded to this leader.
 #[derive(Debug, Default)]
 pub struct FollowerReportedStatus {
     /// The feature levels that the follower supports.
     pub supports: Option<FeatureLevelRange>,
     /// The highest feature level that its replicator supports, while that is connected.
     pub replicator_level: Option<FeatureLevel>,
-    /// Its replicator has an executor.
-    pub has_executor: bool,
+    /// The executor of its replicator.
+    pub executor: ReportedExecutor,
     /// Set if it keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
     /// Its [request for a snapshot](crate::message::AppendEntriesResponse::wants_snapshot_after).

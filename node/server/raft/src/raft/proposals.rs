@@ -76,14 +76,13 @@ impl<A: RaftApplication> Raft<A> {
         }
     }
 
-    /// Until when the runtime should keep proposals from this leader, if at all: for the level of a new cluster, until a raise is
-    /// committed, or until a quorum has reported whether its disks are full. `None` means that proposals need not wait. `MonotonicTime::NEVER` means
-    /// that they wait for an event and not for a time, so the runtime has to ask again after other events.
-    pub fn proposals_wait_until(&self, now: MonotonicTime) -> Option<MonotonicTime> {
-        if self.leader_view()?.awaits_reserves() || self.is_raising() {
-            return Some(MonotonicTime::NEVER);
-        }
-        self.bootstrap_wait_until(now)
+    /// Whether the runtime should keep proposals from this leader for now: until a raise of the feature level is committed, or until a
+    /// quorum has reported whether its disks are full. The runtime has to ask again after every event.
+    pub fn defers_proposals(&self) -> bool {
+        self.is_raising()
+            || self
+                .leader_view()
+                .is_some_and(|leading| leading.awaits_reserves())
     }
 
     /// Why this leader rejects proposals for lack of space, if it does.

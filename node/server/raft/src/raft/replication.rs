@@ -12,7 +12,6 @@ use super::{Raft, RoleState, message_to};
 use crate::application::{RaftApplication, RaftEffectOf};
 use crate::config::RaftConfig;
 use crate::effect::RaftEffect;
-use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::log::{LastCompactedEntryInfo, RaftEntry, RaftLog};
 use crate::message::{
@@ -291,7 +290,7 @@ impl<A: RaftApplication> Raft<A> {
             history_after,
             execution_fails,
             replicator_level,
-            has_executor,
+            executor,
             is_watched,
         } = response;
         let last = self.log.last().index;
@@ -315,7 +314,7 @@ impl<A: RaftApplication> Raft<A> {
         progress.reported = FollowerReportedStatus {
             supports: Some(supports),
             replicator_level,
-            has_executor,
+            executor,
             history_after,
             wants_snapshot_after,
             reserved_bytes,
@@ -389,11 +388,8 @@ fn is_requested_snapshot_due(
     if reported.history_after.is_none() {
         return after < base;
     }
-    // A leader without a snapshot says so, unless the follower's version is too old to understand that.
-    let understands_none = reported
-        .supports
-        .is_some_and(|supports| supports.max() >= FeatureLevel::CONSUMERS);
-    let has_answer = after < base || (after == ANY_SNAPSHOT && understands_none);
+    // A leader without a snapshot says so.
+    let has_answer = after < base || after == ANY_SNAPSHOT;
     // A follower that keeps its whole log needs the entries first.
     has_answer && progress.is_caught_up(now, config.election_timeout_min)
 }

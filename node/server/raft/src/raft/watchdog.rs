@@ -179,7 +179,7 @@ impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
         }
         if self.quorum_has_space(now) {
             let (_, full_follower) = full_members.iter().find(|(id, full)| {
-                full.log && !self.retains_all(**id) && !self.is_paused_while_full(now, **id)
+                full.log && !self.keeps_history(**id) && !self.is_paused_while_full(now, **id)
             })?;
             return full_follower.shortage();
         }
@@ -197,7 +197,7 @@ impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
         full.log
             && !(full.executes_all && self.is_responsive(now, id))
-            && !self.retains_all(id)
+            && !self.keeps_history(id)
             && self.successor != Some(id)
             && self.log.configuration().is_quorum(commits)
     }

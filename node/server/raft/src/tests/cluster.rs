@@ -1,7 +1,7 @@
 //! A cluster in one thread, whose messages, disks and clock the test controls. Members are named by their numbers, from 1.
 //!
 //! The tests of `raftlog-application` compile this file too, so it does not know its application. It takes that from the parent module:
-//! the types, `new_replica` to start a member, and `execute_effect` for the application's own effects.
+//! the types, `first_state` for an empty log, `new_replica` to start a member, and `execute_effect` for the application's own effects.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{
     CommittedProposal, LogEntry, PendingReplicatorRequests, ProposalRejection, RaftReplica, ReplicaEffect,
-    ReplicaLog, ReplicaMessage, ReplicatedState, execute_effect, new_replica,
+    ReplicaLog, ReplicaMessage, ReplicatedState, execute_effect, first_state, new_replica,
 };
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -76,19 +76,36 @@ fn membership_change(request: RequestId, version: u64, changes: &[MemberChangeSt
 }
 
 /// The contents of one member's disk.
-#[derive(Default, Clone)]
+#[derive(Clone)]
 pub(super) struct TestRaftDisk {
+    /// The feature level of the empty log. Most tests are not about levels, and begin where no raise is due.
+    first_level: FeatureLevel,
     pub(super) hard_state: HardState,
     pub(super) snapshot: Option<TestRaftSnapshot>,
     pub(super) entries: Vec<LogEntry>,
 }
 
+impl Default for TestRaftDisk {
+    fn default() -> Self {
+        Self::empty(FeatureLevel::LATEST)
+    }
+}
+
 impl TestRaftDisk {
+    fn empty(first_level: FeatureLevel) -> Self {
+        Self {
+            first_level,
+            hard_state: HardState::default(),
+            snapshot: None,
+            entries: Vec::new(),
+        }
+    }
+
     pub(super) fn holding(hard_state: HardState, entries: Vec<LogEntry>) -> Self {
         Self {
             hard_state,
-            snapshot: None,
             entries,
+            ..Self::default()
         }
     }
 
@@ -97,7 +114,7 @@ impl TestRaftDisk {
         let empty = || {
             (
                 LogPosition::default(),
-                ReplicatedState::new(configuration(voters)),
+                first_state(configuration(voters), self.first_level),
             )
         };
         self.snapshot.clone().unwrap_or_else(empty)
@@ -124,6 +141,8 @@ impl TestRaftDisk {
 
 pub(super) struct RaftTestCluster {
     pub(super) voters: u64,
+    /// The feature level at which the log of each member begins.
+    first_level: FeatureLevel,
     pub(super) now: MonotonicTime,
     pub(super) members: BTreeMap<u64, RaftReplica>,
     pub(super) disks: BTreeMap<u64, TestRaftDisk>,
@@ -158,8 +177,18 @@ impl RaftTestCluster {
     }
 
     pub(super) fn with(voters: u64, change: impl Fn(&mut RaftConfig)) -> Self {
+        Self::at_level(FeatureLevel::LATEST, voters, change)
+    }
+
+    /// A cluster whose log begins at the first level, as that of a real cluster does.
+    pub(super) fn founded_with(voters: u64, change: impl Fn(&mut RaftConfig)) -> Self {
+        Self::at_level(FeatureLevel::FIRST, voters, change)
+    }
+
+    fn at_level(first_level: FeatureLevel, voters: u64, change: impl Fn(&mut RaftConfig)) -> Self {
         let mut cluster = Self {
             voters,
+            first_level,
             now: MonotonicTime(1_000_000),
             members: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -189,7 +218,7 @@ impl RaftTestCluster {
         cluster
     }
 
-    /// Connects a current replicator to every member, without which the feature level stays 1.
+    /// Connects a replicator to every member.
     pub(super) fn with_replicators(mut self) -> Self {
         for n in 1..=self.voters {
             self.connect_replicator(n, Some(FeatureLevel::LATEST));
@@ -205,9 +234,10 @@ impl RaftTestCluster {
 
     /// Starts a new member, which knows only the configuration of bootstrap.
     pub(super) fn start(&mut self, n: u64, config: RaftConfig) {
-        let raft = member(n, self.voters, config, &TestRaftDisk::default(), self.now);
+        let disk = TestRaftDisk::empty(self.first_level);
+        let raft = member(n, self.voters, config, &disk, self.now);
         self.members.insert(n, raft);
-        self.disks.insert(n, TestRaftDisk::default());
+        self.disks.insert(n, disk);
     }
 
     /// Requests a membership change, based on the member's own configuration.
@@ -501,12 +531,17 @@ impl RaftTestCluster {
         Self::with(voters, |config| {
             if later.contains(&config.id.get()) {
                 config.supported_levels = FeatureLevelRange::REHEARSAL;
-            } else {
-                config.supported_levels = FeatureLevelRange::UNSTATED;
             }
-            config.feature_level_delay = Duration::ZERO;
         })
         .with_replicators()
+    }
+
+    /// Asks a leader to raise the level.
+    pub(super) fn request_raise(&mut self, leader: u64) {
+        let now = self.now;
+        self.raft(leader).request_feature_level_raise(now);
+        self.flush(leader);
+        self.deliver();
     }
 
     /// Restarts a member with the version that supports these levels.

@@ -3,13 +3,14 @@
 use super::*;
 use MemberChangeStep::{AddLearner, Remove};
 
-const FIRST: FeatureLevel = FeatureLevel::FIRST;
+const LATEST: FeatureLevel = FeatureLevel::LATEST;
 const REHEARSED: FeatureLevel = FeatureLevel::REHEARSED;
 
 #[test]
 fn single_member_raises_the_level() {
     let mut cluster = RaftTestCluster::of_versions(1, &[1]);
     cluster.elect();
+    cluster.request_raise(1);
     assert_eq!(cluster.levels(), [REHEARSED]);
     assert_eq!(cluster.raised_at(1), Some(2), "after the no-op of the term");
 }
@@ -18,13 +19,8 @@ fn single_member_raises_the_level() {
 fn learners_count_for_the_level_and_removed_members_do_not() {
     let mut cluster = RaftTestCluster::of_versions(3, &[1, 2]);
     let leader = cluster.elect();
-    cluster.start(
-        4,
-        RaftConfig {
-            supported_levels: FeatureLevelRange::UNSTATED,
-            ..RaftConfig::new(id(4))
-        },
-    );
+    cluster.start(4, RaftConfig::new(id(4)));
+    cluster.connect_replicator(4, Some(LATEST));
     cluster.change(leader, 1, &[AddLearner(voter_config(4))]);
     cluster.run(2 * SECOND);
     let leader = if leader == 3 {
@@ -40,21 +36,23 @@ fn learners_count_for_the_level_and_removed_members_do_not() {
     cluster.change(leader, 2, &[Remove(id(3))]);
     cluster.run(5 * SECOND);
     assert!(cluster.changed[&2].is_ok());
+    cluster.request_raise(leader);
     assert_eq!(
         cluster.members[&leader].feature_level(),
-        FIRST,
+        LATEST,
         "the learner does not support it"
     );
     let supported = |n| cluster.members[&leader].supported_by(id(n));
     assert_eq!(
         (supported(4), supported(leader)),
         (
-            Some(FeatureLevelRange::UNSTATED),
+            Some(FeatureLevelRange::default()),
             Some(FeatureLevelRange::REHEARSAL)
         )
     );
     cluster.change(leader, 3, &[Remove(id(4))]);
     cluster.run(5 * SECOND);
+    cluster.request_raise(leader);
     assert_eq!(cluster.members[&leader].committed_feature_level(), REHEARSED);
 }
 
@@ -63,12 +61,13 @@ fn level_stays_until_every_member_has_responded() {
     let mut cluster = RaftTestCluster::of_versions(3, &[1, 2, 3]);
     cluster.isolated.insert(3);
     let leader = cluster.elect();
-    cluster.submit(leader, 1);
+    cluster.request_raise(leader);
     cluster.run(10 * SECOND);
-    assert_eq!(cluster.members[&leader].feature_level(), FIRST);
+    assert_eq!(cluster.members[&leader].feature_level(), LATEST);
     assert_eq!(cluster.members[&leader].supported_by(id(3)), None);
     cluster.isolated.clear();
     cluster.run(10 * SECOND);
+    cluster.request_raise(leader);
     assert_eq!(cluster.levels(), [REHEARSED; 3]);
 }
 
@@ -85,17 +84,18 @@ fn member_without_the_level_neither_appends_nor_votes() {
     };
     let leader = cluster.elect();
     assert_ne!(leader, 3);
+    cluster.request_raise(leader);
     let raised_at = LogIndex(cluster.raised_at(leader).unwrap());
-    cluster.install_version(3, FeatureLevelRange::UNSTATED);
+    cluster.install_version(3, FeatureLevelRange::default());
     cluster.lost = |_| false;
     cluster.submit(leader, 1);
     cluster.run(20 * SECOND);
     assert!(cluster.responses[&1].is_ok(), "the other members are a majority");
     let behind = &cluster.members[&3];
-    assert!(behind.log().last().index < raised_at && behind.feature_level() == FIRST);
+    assert!(behind.log().last().index < raised_at && behind.feature_level() == LATEST);
     assert_eq!(behind.unsupported_feature_level(), Some(REHEARSED));
-    let line = "Node 3 cannot follow any more: the cluster is at feature level 7, which cannot be lowered, and this version supports \
-        level 1: run a version that supports level 7";
+    let line = "Node 3 cannot follow any more: the cluster is at feature level 8, which cannot be lowered, and this version supports \
+        levels 1 to 7: run a version that supports level 8";
     assert_eq!(
         cluster.unsupported_level_notices(),
         [line],

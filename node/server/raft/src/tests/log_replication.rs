@@ -347,7 +347,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             history_after: None,
             execution_fails: false,
             replicator_level: None,
-            has_executor: false,
+            executor: crate::message::ReportedExecutor::None,
             is_watched: false,
             reserved_bytes: None,
         })

@@ -32,6 +32,7 @@ use crate::effect::{ElectionCause, LeadershipTransferRejection, RaftNotice};
 use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use crate::log::RaftEntry as _;
+use crate::membership::MembershipConfig;
 use crate::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
 use crate::message::{
     AppendEntriesResponse, LogConflict, LogPosition, READS_MAX, RequestVote, StorageFullStatus, VoteResponse,
@@ -53,6 +54,12 @@ type ReplicaEffect = crate::RaftEffectOf<TestRaftApplication>;
 type ReplicaMessage = crate::RaftMessageOf<TestRaftApplication>;
 type ToyMessageBody = crate::message::RaftMessageBody<LogEntry>;
 type ToyAppendEntries = crate::message::AppendEntries<LogEntry>;
+
+fn first_state(configuration: MembershipConfig, feature_level: FeatureLevel) -> ReplicatedState {
+    let mut state = ReplicatedState::new(configuration);
+    state.feature_level = feature_level;
+    state
+}
 
 fn new_replica(
     config: RaftConfig,

@@ -1,46 +1,188 @@
-//! When a leader raises the feature level: at once in a new cluster, and otherwise after a delay.
+//! When a leader raises the feature level: at once in a new cluster and below the levels that serve, and otherwise on command.
 
 use super::*;
 use crate::feature::FeatureLevelBlocker;
 
 const MINUTE: Duration = Duration::from_mins(1);
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
-const ATTRIBUTES: FeatureLevel = FeatureLevel::ATTRIBUTES;
+const SERVED_MIN: FeatureLevel = FeatureLevel::SERVED_MIN;
 const LATEST: FeatureLevel = FeatureLevel::LATEST;
 
-/// A cluster of level 1 whose members have all been upgraded, and its leader.
-fn upgraded() -> (RaftTestCluster, u64) {
+/// A cluster with one operation, whose members support nothing above `level`.
+fn used_at(level: FeatureLevel) -> RaftTestCluster {
+    let supports = FeatureLevelRange::new(FIRST, level).unwrap();
     let mut cluster =
-        RaftTestCluster::with(3, |config| config.supported_levels = FeatureLevelRange::UNSTATED);
-    cluster.elect();
+        RaftTestCluster::founded_with(3, |config| config.supported_levels = supports).with_replicators();
+    let leader = cluster.elect();
+    cluster.submit(leader, 1);
+    cluster.run(2 * SECOND);
+    assert_eq!((cluster.levels(), cluster.index_of(1)), (vec![level; 3], 1));
+    cluster
+}
+
+/// That cluster after the upgrade of all members, before they have a leader.
+fn upgraded_from(level: FeatureLevel) -> RaftTestCluster {
+    let mut cluster = used_at(level);
     for n in 1..=3 {
         cluster.install_version(n, FeatureLevelRange::default());
     }
-    let leader = cluster.elect();
-    (cluster, leader)
+    cluster
 }
 
 fn blocker(cluster: &RaftTestCluster, leader: u64) -> Option<FeatureLevelBlocker> {
     cluster.members[&leader].feature_level_blocker(cluster.now)
 }
 
+fn has_raise(message: &ReplicaMessage) -> bool {
+    let ToyMessageBody::AppendEntries(append) = &message.body else {
+        return false;
+    };
+    append.entries.iter().any(|entry| entry.raised_level().is_some())
+}
+
 #[test]
-fn new_cluster_raises_the_level_as_soon_as_its_replicators_are_connected() {
-    let mut cluster = RaftTestCluster::new(3);
-    assert!(cluster.members[&1].bootstrap_wait_until(cluster.now).is_some());
+fn new_cluster_serves_at_the_highest_level_as_soon_as_its_replicators_are_connected() {
+    let mut cluster = RaftTestCluster::founded_with(3, |config| config.bootstrap_wait = MINUTE);
     let leader = cluster.elect();
-    cluster.run(MINUTE);
-    assert_eq!(
-        cluster.members[&leader].bootstrap_wait_until(cluster.now),
-        None,
-        "clients wait for a bounded time"
-    );
-    assert_eq!(
-        blocker(&cluster, leader),
-        Some(FeatureLevelBlocker::NoReplicator(1))
-    );
+    cluster.run(10 * SECOND);
+    assert!(cluster.members[&leader].defers_proposals());
+    assert_eq!(cluster.levels(), [FIRST; 3]);
     let mut cluster = cluster.with_replicators();
     cluster.deliver();
+    assert_eq!(
+        (cluster.levels(), blocker(&cluster, leader)),
+        (vec![LATEST; 3], None)
+    );
+    assert!(!cluster.members[&leader].defers_proposals());
+}
+
+#[test]
+fn new_cluster_gets_the_highest_level_without_its_replicators_and_after_restarts() {
+    let mut cluster = RaftTestCluster::founded_with(3, |_| {});
+    cluster.elect();
+    for n in 1..=3 {
+        cluster.restart(n);
+    }
+    let leader = cluster.elect();
+    assert_eq!(cluster.levels(), [FIRST; 3]);
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.levels(), [LATEST; 3]);
+    let raises = cluster.disks[&leader]
+        .entries
+        .iter()
+        .filter_map(LogEntry::raised_level);
+    assert_eq!(raises.collect::<Vec<_>>(), [LATEST]);
+}
+
+#[test]
+fn new_cluster_serves_without_a_founder_and_raises_the_level_when_that_arrives() {
+    let mut cluster = RaftTestCluster::founded_with(3, |_| {}).with_replicators();
+    cluster.isolated.insert(3);
+    let leader = cluster.elect();
+    cluster.run(5 * SECOND);
+    cluster.submit(leader, 1);
+    assert_eq!(cluster.index_of(1), 1);
+    assert_eq!(cluster.members[&leader].feature_level(), SERVED_MIN);
+    cluster.isolated.clear();
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.levels(), [LATEST; 3]);
+}
+
+#[test]
+fn new_cluster_with_a_founder_of_the_previous_version_waits_like_an_upgraded_cluster() {
+    for is_late in [false, true] {
+        let mut cluster = RaftTestCluster::founded_with(3, |_| {}).with_replicators();
+        cluster.install_version(3, FeatureLevelRange::PREVIOUS);
+        cluster.isolated.extend(is_late.then_some(3));
+        cluster.elect();
+        cluster.run(10 * SECOND);
+        cluster.isolated.clear();
+        cluster.run(10 * SECOND);
+        cluster.install_version(3, FeatureLevelRange::default());
+        cluster.run(MINUTE);
+        assert_eq!(cluster.levels(), [SERVED_MIN; 3], "late: {is_late}");
+    }
+}
+
+#[test]
+fn leader_below_the_served_levels_raises_the_level_with_a_bare_majority() {
+    for level in [
+        FIRST,
+        FeatureLevel::ATTRIBUTES,
+        FeatureLevel::CONSUMERS,
+        FeatureLevel::CHUNKS,
+    ] {
+        let mut cluster = upgraded_from(level);
+        cluster.isolated.insert(3);
+        for n in 1..=3 {
+            cluster.connect_replicator(n, None);
+        }
+        let leader = cluster.elect();
+        assert_eq!(cluster.members[&leader].committed_feature_level(), SERVED_MIN);
+        cluster.isolated.clear();
+        let mut cluster = cluster.with_replicators();
+        cluster.run(20 * MINUTE);
+        assert_eq!(cluster.levels(), [SERVED_MIN; 3], "from level {level}");
+    }
+}
+
+#[test]
+fn leader_admits_nothing_until_the_forced_raise_is_committed_and_the_next_leader_finishes_it() {
+    let mut cluster = upgraded_from(FeatureLevel::CONSUMERS);
+    cluster.lost = has_raise;
+    let first = cluster.elect();
+    let raft = &cluster.members[&first];
+    assert!(raft.term_has_commit() && raft.feature_level() == SERVED_MIN);
+    assert!(!raft.has_served_level() && raft.defers_proposals() && raft.pause_reason().is_some());
+    cluster.isolated.insert(first);
+    cluster.lost = |_| false;
+    let second = cluster.elect();
+    cluster.submit(second, 2);
+    cluster.isolated.clear();
+    cluster.run(5 * SECOND);
+    assert_eq!((cluster.levels(), cluster.index_of(2)), (vec![SERVED_MIN; 3], 2));
+}
+
+#[test]
+fn member_that_has_missed_the_forced_raise_knows_the_level_of_its_cluster() {
+    let mut cluster = upgraded_from(FeatureLevel::CONSUMERS);
+    cluster.isolated.insert(3);
+    cluster.elect();
+    assert_eq!(
+        cluster.members[&3].cluster_feature_level(),
+        FeatureLevel::CONSUMERS
+    );
+    cluster.isolated.clear();
+    cluster.lost = has_raise;
+    cluster.run(5 * SECOND);
+    let behind = &cluster.members[&3];
+    assert!(!behind.has_served_level());
+    assert_eq!(behind.cluster_feature_level(), SERVED_MIN);
+}
+
+#[test]
+fn next_leader_of_a_new_cluster_that_lacks_a_founder_waits_for_the_command() {
+    let mut cluster = RaftTestCluster::founded_with(3, |_| {}).with_replicators();
+    cluster.isolated.insert(3);
+    let first = cluster.elect();
+    cluster.run(5 * SECOND);
+    cluster.install_version(first, FeatureLevelRange::default());
+    cluster.isolated.clear();
+    let second = cluster.elect();
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.levels(), [SERVED_MIN; 3]);
+    assert_eq!(blocker(&cluster, second), Some(FeatureLevelBlocker::Command));
+}
+
+#[test]
+fn upgraded_cluster_raises_the_level_only_on_command() {
+    let mut cluster = upgraded_from(SERVED_MIN);
+    let leader = cluster.elect();
+    cluster.run(60 * MINUTE);
+    assert_eq!(cluster.levels(), [SERVED_MIN; 3]);
+    assert_eq!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Command));
+    cluster.request_raise(leader);
+    cluster.run(2 * SECOND);
     assert_eq!(
         (cluster.levels(), blocker(&cluster, leader)),
         (vec![LATEST; 3], None)
@@ -48,176 +190,36 @@ fn new_cluster_raises_the_level_as_soon_as_its_replicators_are_connected() {
 }
 
 #[test]
-fn new_cluster_with_an_old_replicator_waits_like_an_upgraded_cluster() {
-    let mut cluster = RaftTestCluster::new(3).with_replicators();
-    cluster.connect_replicator(2, Some(FIRST));
-    let leader = cluster.elect();
-    cluster.submit(leader, 1);
-    assert_eq!(
-        (cluster.index_of(1), blocker(&cluster, leader)),
-        (1, Some(FeatureLevelBlocker::OldReplicator(2)))
-    );
-    cluster.connect_replicator(2, Some(LATEST));
-    cluster.run(9 * MINUTE);
-    assert_eq!(cluster.levels(), [FIRST; 3]);
-    cluster.run(2 * MINUTE);
-    assert_eq!(cluster.levels(), [LATEST; 3]);
-}
-
-#[test]
-fn delay_begins_again_after_a_member_was_rolled_back() {
-    let (mut cluster, leader) = upgraded();
-    let follower = cluster.followers(leader)[0];
-    cluster.run(9 * MINUTE);
-    assert!(matches!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Delay(left)) if left <= MINUTE));
-    cluster.install_version(follower, FeatureLevelRange::UNSTATED);
-    cluster.run(5 * MINUTE);
-    assert_eq!(
-        blocker(&cluster, leader),
-        Some(FeatureLevelBlocker::OldNode(voter_config(follower).node))
-    );
-    cluster.install_version(follower, FeatureLevelRange::default());
-    cluster.run(9 * MINUTE);
-    assert_eq!(cluster.levels(), [FIRST; 3]);
-    cluster.run(2 * MINUTE);
-    assert_eq!(cluster.levels(), [LATEST; 3]);
-}
-
-#[test]
-fn command_ends_the_delay_but_every_member_has_to_confirm() {
-    for is_stopped in [false, true] {
-        let (mut cluster, leader) = upgraded();
+fn command_lapses_unless_every_member_confirms_it_with_its_replicator() {
+    type Obstacle = fn(&mut RaftTestCluster, u64);
+    type Blocker = fn(NodeNumber) -> FeatureLevelBlocker;
+    let cases: [(Obstacle, Blocker); 3] = [
+        (
+            |cluster, n| _ = cluster.isolated.insert(n),
+            FeatureLevelBlocker::Unresponsive,
+        ),
+        (
+            |cluster, n| cluster.install_version(n, FeatureLevelRange::PREVIOUS),
+            FeatureLevelBlocker::OldNode,
+        ),
+        (
+            |cluster, n| cluster.connect_replicator(n, None),
+            FeatureLevelBlocker::NoReplicator,
+        ),
+    ];
+    for (obstruct, expected) in cases {
+        let mut cluster = upgraded_from(SERVED_MIN);
+        let leader = cluster.elect();
         let follower = cluster.followers(leader)[0];
         cluster.run(2 * SECOND);
-        cluster.isolated.extend(is_stopped.then_some(follower));
-        let now = cluster.now;
-        cluster.raft(leader).end_feature_level_delay(now);
-        cluster.flush(leader);
+        obstruct(&mut cluster, follower);
+        cluster.request_raise(leader);
         cluster.run(5 * SECOND);
-        let expected = if is_stopped {
-            (
-                FIRST,
-                Some(FeatureLevelBlocker::Unresponsive(voter_config(follower).node)),
-            )
-        } else {
-            (LATEST, None)
-        };
-        assert_eq!(
-            (
-                cluster.members[&leader].feature_level(),
-                blocker(&cluster, leader)
-            ),
-            expected
-        );
-    }
-}
-
-/// Version 0.2.0 supports the levels up to 3.
-#[test]
-fn level_is_raised_as_far_as_every_node_and_replicator_supports_it() {
-    let (mut cluster, leader) = upgraded();
-    let follower = cluster.followers(leader)[0];
-    let node = voter_config(follower).node;
-    cluster.install_version(follower, FeatureLevelRange::new(FIRST, ATTRIBUTES).unwrap());
-    cluster.run(11 * MINUTE);
-    assert_eq!(
-        (cluster.levels(), blocker(&cluster, leader)),
-        (vec![ATTRIBUTES; 3], Some(FeatureLevelBlocker::OldNode(node)))
-    );
-    cluster.submit(leader, 1);
-    assert_eq!(cluster.index_of(1), 1, "the level that waits holds up nothing");
-    cluster.install_version(follower, FeatureLevelRange::default());
-    for (level, expected) in [
-        (Some(ATTRIBUTES), FeatureLevelBlocker::OldReplicator(node)),
-        (None, FeatureLevelBlocker::NoReplicator(node)),
-    ] {
-        cluster.connect_replicator(follower, level);
-        cluster.run(11 * MINUTE);
+        let expected = expected(voter_config(follower).node);
         assert_eq!(blocker(&cluster, leader), Some(expected));
+        cluster.isolated.clear();
+        cluster.install_version(follower, FeatureLevelRange::default());
+        cluster.run(MINUTE);
+        assert_eq!(cluster.levels(), [SERVED_MIN; 3], "{expected:?}");
     }
-    cluster.connect_replicator(follower, Some(LATEST));
-    cluster.run(9 * MINUTE);
-    assert_eq!(
-        cluster.levels(),
-        [ATTRIBUTES; 3],
-        "the upgrade can still be undone"
-    );
-    cluster.run(2 * MINUTE);
-    assert_eq!(cluster.levels(), [LATEST; 3]);
-}
-
-#[test]
-fn delay_for_a_lower_level_does_not_count_for_a_higher_level() {
-    let (mut cluster, leader) = upgraded();
-    let follower = cluster.followers(leader)[0];
-    cluster.connect_replicator(follower, Some(ATTRIBUTES));
-    cluster.run(9 * MINUTE);
-    cluster.connect_replicator(follower, Some(LATEST));
-    cluster.run(9 * MINUTE);
-    assert_eq!(cluster.levels(), [FIRST; 3]);
-    cluster.run(2 * MINUTE);
-    assert_eq!(cluster.levels(), [LATEST; 3]);
-}
-
-#[test]
-fn new_cluster_with_a_replicator_of_level_3_serves_that_level_at_once() {
-    let mut cluster = RaftTestCluster::with(3, |config| config.bootstrap_wait = MINUTE).with_replicators();
-    cluster.connect_replicator(2, Some(ATTRIBUTES));
-    cluster.lost = |message| match &message.body {
-        ToyMessageBody::AppendEntries(append) => {
-            append.entries.iter().any(|entry| entry.log_index > LogIndex(1))
-        }
-        _ => false,
-    };
-    let leader = cluster.elect();
-    assert_eq!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Raising));
-    cluster.lost = |_| false;
-    cluster.run(5 * SECOND);
-    assert_eq!(cluster.levels(), [ATTRIBUTES; 3]);
-    let mut members = cluster.members.values();
-    assert!(members.all(|raft| raft.bootstrap_wait_until(cluster.now).is_none()));
-}
-
-/// A cluster of that level whose members have all been upgraded, and its leader. Only the member `keeper` keeps all operations.
-fn upgraded_with_history(level: FeatureLevel, keeper: u64) -> (RaftTestCluster, u64) {
-    let mut cluster = RaftTestCluster::with(3, |config| {
-        config.supported_levels = FeatureLevelRange::new(FIRST, level).unwrap();
-        config.retain_all = config.id.get() == keeper;
-    })
-    .with_replicators();
-    cluster.elect();
-    cluster.run(5 * SECOND);
-    assert_eq!(cluster.levels(), [level; 3]);
-    for n in 1..=3 {
-        cluster.install_version(n, FeatureLevelRange::default());
-    }
-    let leader = cluster.elect();
-    (cluster, leader)
-}
-
-#[test]
-fn cluster_with_history_goes_beyond_level_4_only_on_command() {
-    for (level, keeper) in [
-        (ATTRIBUTES, 1),
-        (FeatureLevel::CONSUMERS, 2),
-        (FeatureLevel::CONSUMERS, 3),
-    ] {
-        let (mut cluster, leader) = upgraded_with_history(level, keeper);
-        cluster.run(21 * MINUTE);
-        assert_eq!(cluster.levels(), [FeatureLevel::CONSUMERS; 3]);
-        assert_eq!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Command));
-        let now = cluster.now;
-        cluster.raft(leader).end_feature_level_delay(now);
-        cluster.flush(leader);
-        cluster.run(5 * SECOND);
-        assert_eq!(cluster.levels(), [LATEST; 3]);
-    }
-}
-
-#[test]
-fn new_cluster_with_history_starts_at_the_highest_level() {
-    let mut cluster = RaftTestCluster::with(3, |config| config.retain_all = true).with_replicators();
-    cluster.elect();
-    cluster.run(5 * SECOND);
-    assert_eq!(cluster.levels(), [LATEST; 3]);
 }

@@ -37,15 +37,12 @@ fn commits_by_a_full_member_do_not_let_the_leader_outrun_a_member_with_space() {
 
 #[test]
 fn proposals_wait_until_a_quorum_has_answered_a_new_leader() {
-    let mut cluster = RaftTestCluster::with(3, |config| config.bootstrap_wait = Duration::ZERO);
+    let mut cluster = RaftTestCluster::new(3);
     cluster.lost = |message| matches!(message.body, ToyMessageBody::AppendEntriesResponse(_));
     let leader = cluster.elect();
     let waits = |cluster: &RaftTestCluster| {
         let raft = &cluster.members[&leader];
-        (
-            raft.proposals_wait_until(cluster.now).is_some(),
-            raft.capacity().left == 0,
-        )
+        (raft.defers_proposals(), raft.capacity().left == 0)
     };
     assert_eq!(waits(&cluster), (true, true));
     cluster.lost = |_| false;

@@ -166,7 +166,7 @@ fn s7_follower_that_still_lags_is_sent_a_newer_snapshot() {
 fn s7_leader_installs_no_snapshot() {
     let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    let replicated_state = ReplicatedState::new(configuration(3));
+    let replicated_state = first_state(configuration(3), FeatureLevel::LATEST);
     let now = cluster.now;
     let position = LogPosition {
         index: LogIndex(9),
@@ -263,7 +263,7 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
             index: LogIndex(index),
             term: Term(term),
         };
-        let replicated_state = ReplicatedState::new(configuration(3));
+        let replicated_state = first_state(configuration(3), FeatureLevel::LATEST);
         let state = HardState {
             commit: LogIndex(commit),
             ..HardState::default()
@@ -285,7 +285,7 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
 
 /// The entries of a log of three voters, with operations of these terms.
 fn entries_of(terms: &[u64]) -> Vec<LogEntry> {
-    let mut replicated_state = ReplicatedState::new(configuration(3));
+    let mut replicated_state = first_state(configuration(3), FeatureLevel::LATEST);
     let mut entries = Vec::new();
     for (at, &term) in (1..).zip(terms) {
         let payload = TestRaftPayload::Operation("op");
@@ -297,7 +297,7 @@ fn entries_of(terms: &[u64]) -> Vec<LogEntry> {
 }
 
 fn snapshot_at(terms: &[u64], index: usize) -> TestRaftSnapshot {
-    let mut replicated_state = ReplicatedState::new(configuration(3));
+    let mut replicated_state = first_state(configuration(3), FeatureLevel::LATEST);
     for entry in &entries_of(&terms[..index]) {
         replicated_state.apply(entry);
     }
@@ -409,7 +409,11 @@ fn after_a_snapshot() -> RaftReplica {
         index: LogIndex(7),
         term: Term(3),
     };
-    let log = ReplicaLog::after_snapshot(position, ReplicatedState::new(configuration(3)), 1 << 20);
+    let log = ReplicaLog::after_snapshot(
+        position,
+        first_state(configuration(3), FeatureLevel::LATEST),
+        1 << 20,
+    );
     let random = ChaCha8Rng::seed_from_u64(1);
     new_replica(
         RaftConfig::new(id(1)),

@@ -105,7 +105,7 @@ pub(super) struct ReplicatedState {
     pub(super) operation_index: OperationIndex,
     pub(super) running_hash: u64,
     configuration: MembershipConfig,
-    feature_level: FeatureLevel,
+    pub(super) feature_level: FeatureLevel,
 }
 
 impl ReplicatedState {

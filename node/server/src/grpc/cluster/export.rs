@@ -1,5 +1,5 @@
 //! `ExportConsumers`: the committed table of consumers in pages, for archives. It lacks leases, waits and updates, which no restore
-//! continues, and which an archiver of version 0.3.0 would reject.
+//! continues.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -8,7 +8,6 @@ use raftlog_access::Permission;
 use raftlog_core::{HistoryState, LeaderInfo, MembershipChange, NodeInput};
 use raftlog_health::{HistoryLossRejection, MemberLogHistoryStatuses, history, member, words};
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::change::MemberChangeStep;
 use tokio::time::Instant;
@@ -63,7 +62,7 @@ impl ClusterService {
         );
         CollectedMemberStatuses {
             own,
-            others: responses.into_iter().flatten().flatten().collect(),
+            others: responses.into_iter().flatten().collect(),
         }
     }
 
@@ -168,9 +167,8 @@ impl ClusterService {
 }
 
 fn may_have_moved_history(leader: &raftlog_core::NodeCoreStatus) -> bool {
-    let is_kept = leader.retention.history != HistoryState::NotKept
-        || leader.progress.iter().any(|member| member.retain_all);
-    is_kept && leader.feature_level >= Some(FeatureLevel::CHUNKS)
+    leader.retention.history != HistoryState::NotKept
+        || leader.progress.iter().any(|member| member.retain_all)
 }
 
 fn last_copy_error(copies: &MemberLogHistoryStatuses<'_>) -> Status {
@@ -178,7 +176,7 @@ fn last_copy_error(copies: &MemberLogHistoryStatuses<'_>) -> Status {
         [] => "no member is known to have the whole history, so the change may remove its last copy: see 'raftctl explain'".to_owned(),
         whole => format!(
             "the change would remove the last known copy of the whole history, on {}: wait until 'raftctl status' shows another member \
-             with the whole history, or add a member first",
+             with the whole history, or add a member first, which copies it",
             words::nodes(whole)
         ),
     })

@@ -35,13 +35,15 @@ pub(crate) async fn run(
     let stopping = service.lifecycle.stopping.clone();
     loop {
         let stopped = service.lifecycle.is_stopping();
-        let status = wire::status_to_wire(
+        let mut status = wire::status_to_wire(
             &watch.borrow_and_update(),
             &service.core,
             &service.config,
             stopped,
             &service.guard,
         );
+        // It changes all the time, so an idle follower would never be silent.
+        status.leader_contact_milliseconds = None;
         let due = match &sent {
             None => Some(Instant::now()),
             Some(before) if is_urgent(before, &status) => Some(Instant::now()),

@@ -80,7 +80,7 @@ fn is_audited(response: &Response) -> bool {
     }
 }
 
-/// `None` if there are no indexes, as in the responses of version 0.3.0.
+/// `None` if there are no indexes.
 fn format_indexes(indexes: &[u64]) -> Option<String> {
     let texts: Vec<_> = indexes.iter().map(u64::to_string).collect();
     match texts.as_slice() {

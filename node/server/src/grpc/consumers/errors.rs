@@ -4,9 +4,6 @@ use std::fmt::Display;
 
 use raftlog_net::streams::StreamLimitError;
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::feature::FeatureLevelBlocker;
-use raftlog_raft::ids::NodeNumber;
 use tonic::{Code, Status};
 
 use super::kind::ConsumerRpcCategory;
@@ -45,16 +42,13 @@ pub(super) fn for_client(kind: ConsumerRpcCategory, status: Status) -> Status {
 }
 
 /// The error for a call that the replicator of this node has rejected, or not responded to.
-pub(super) fn from_replicator(status: &Status, node: NodeNumber) -> Status {
+pub(super) fn from_replicator(status: &Status) -> Status {
     match error::reason_of(status).as_deref() {
         // The replicator has rejected this node, so the client is not at fault.
         Some(reason::UNAUTHENTICATED | reason::WRONG_MEMBER) => no_replicator(status.message()),
         // The client gets the replicator's error, but not the metadata of the connection to the replicator.
         Some(_) => Status::with_details(status.code(), status.message(), status.details().to_vec().into()),
         None if error::never_sent(status) => no_replicator(raftlog_text::root_cause(status)),
-        None if status.code() == Code::Unimplemented => {
-            feature_unavailable(FeatureLevelBlocker::OldReplicator(node))
-        }
         None => connection_broken(),
     }
 }
@@ -71,12 +65,6 @@ pub(super) fn no_leader(message: impl Into<String>) -> Status {
     error::status(Code::Unavailable, reason::NO_LEADER, message)
 }
 
-pub(super) fn forming(why: &str) -> Status {
-    no_leader(format!(
-        "the cluster does not have the feature level for consumers yet: {why}"
-    ))
-}
-
 pub(super) fn stopping() -> Status {
     no_leader("this node is stopping: pull at another node")
 }
@@ -86,22 +74,6 @@ pub(super) fn no_replicator(why: impl Display) -> Status {
         "the leader cannot ask its replicator, which serves the consumers ({why:#}): try again later"
     );
     error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
-}
-
-pub(super) fn feature_unavailable(why: impl Display) -> Status {
-    let message = format!("consumers need feature level 4, which the cluster does not have yet: {why}");
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
-}
-
-pub(super) fn below_level(feature: &str, level: FeatureLevel, why: &str) -> Status {
-    let message =
-        format!("{feature} needs feature level {level}, which the cluster does not have yet: {why}");
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
-}
-
-pub(super) fn unknown_to_leader() -> Status {
-    let message = "the leader or its replicator is too old for this call: upgrade all members";
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
 pub(super) fn too_many_pulls(full: StreamLimitError) -> Status {

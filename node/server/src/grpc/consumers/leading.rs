@@ -9,9 +9,8 @@ use raftlog_core::NodeRole;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::relayed::{BEFORE_START, GATED_FEATURE, OUTSIDE_PREFIXES, UNCHECKED};
+use raftlog_replicate_log::relayed::{BEFORE_START, OUTSIDE_PREFIXES, UNCHECKED};
 use raftlog_time::UnixMicros;
 use tokio::time::Instant;
 use tonic::Status;
@@ -19,10 +18,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::kind::ConsumerRpcCategory;
-use super::{ConsumerRouter, encoded, errors, identity, methods};
-use crate::grpc::operations::LocalOrLeaderRoute;
+use super::{ConsumerRouter, encoded, errors, identity};
 use crate::grpc::origin::RequestCallerInfo;
-use crate::grpc::rejection;
 
 /// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +37,6 @@ impl ConsumerRouter {
         let kind = ConsumerRpcCategory::of(&request);
         let patient_until = Instant::now() + RETRY_TIMEOUT;
         loop {
-            self.check_level(&request, &LocalOrLeaderRoute::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
             let response = tokio::select! {
                 biased;
@@ -60,7 +56,7 @@ impl ConsumerRouter {
             let next = Instant::now() + RETRY_WAIT;
             let status = self.node.core.published();
             let is_in_time = origin.execution_deadline().is_none_or(|until| next < until);
-            let is_patient = next < patient_until || status.is_bootstrapping;
+            let is_patient = next < patient_until || status.lacks_served_level;
             if !(status.role == NodeRole::Leader && is_in_time && is_patient) {
                 return response;
             }
@@ -71,21 +67,12 @@ impl ConsumerRouter {
     async fn call_replicator(
         &self,
         request: &Request,
-        mut caller: v1::ConsumerCaller,
+        caller: v1::ConsumerCaller,
         origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
-        let node = self.node.config.node;
         let commit = self.commit_index(ConsumerRpcCategory::of(request)).await?;
         let published = self.node.core.published();
-        let replicator_level = published.replicator.feature_level;
-        if methods::is_unknown_to_old_leader(request) && replicator_level == Some(FeatureLevel::CONSUMERS) {
-            return Err(errors::unknown_to_leader());
-        }
-        // After a rollback, version 0.3.0 would lock a client out of a consumer whose owner has several names.
-        if published.feature_level < Some(FeatureLevel::FINE_OWNERS) {
-            caller.names_in_rules.clear();
-        }
         let before_start = self.before_start(request).await;
         let channel = self.upstream.for_consumers().await;
         let channel = channel.map_err(errors::no_replicator)?;
@@ -95,7 +82,7 @@ impl ConsumerRouter {
             caller: Some(caller),
             commit_index: commit.0,
             request: None,
-            affordable_pool_size: Some(self.node.core.pool_capacity().of_cluster(is_member)),
+            affordable_pool_size: self.node.core.pool_capacity().of_cluster(is_member),
         };
         // The request is appended as the last field, so that it need not be copied for each attempt.
         let mut message = Vec::with_capacity(without_request.encoded_len() + request.encoded_len());
@@ -110,43 +97,15 @@ impl ConsumerRouter {
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
         let response = encoded::call(channel, PathAndQuery::from_static(CALL_CONSUMERS), call).await;
-        if let Err(status) = &response
-            && let Some(feature) = status.metadata().get_bin(GATED_FEATURE)
-        {
-            let feature = feature.to_bytes().unwrap_or_default();
-            self.check_gate(&String::from_utf8_lossy(&feature)).await?;
-        }
         let response = response.map_err(|status| {
-            let lacks_level = error::reason_of(&status).as_deref() == Some(reason::FEATURE_UNAVAILABLE);
             if let Some(outside) = status.metadata().get_bin(OUTSIDE_PREFIXES) {
                 let outside = outside.to_bytes().unwrap_or_default();
                 guard.outside_prefixes(identity(origin), String::from_utf8_lossy(&outside).lines())
-            } else if lacks_level
-                && self.node.core.published().feature_level >= Some(FeatureLevel::STORED_LEASES)
-            {
-                // The call has overtaken the message about the level, which travels on another connection.
-                errors::no_leader(
-                    "the leader's replicator does not know the new feature level yet: try again",
-                )
             } else {
-                errors::from_replicator(&status, node)
+                errors::from_replicator(&status)
             }
         })?;
         encoded::first_field(response).ok_or_else(errors::connection_broken)
-    }
-
-    /// Fails unless this feature of level 6 may be used now.
-    async fn check_gate(&self, feature: &str) -> Result<(), Status> {
-        let _asking = self.core_requests.acquire().await;
-        let own = self.node.core.status().await;
-        match &own.feature_gate_blocker {
-            Some(blocker) => Err(rejection::gate_closed(
-                feature,
-                blocker,
-                own.feature_level_blocker,
-            )),
-            None => Ok(()),
-        }
     }
 
     /// If the start of the request is a time, returns an index up to which all operations are earlier: see [`BEFORE_START`].

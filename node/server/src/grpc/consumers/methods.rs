@@ -3,11 +3,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::ConsumerFilter;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_raft::feature::FeatureLevel;
 use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
@@ -124,30 +122,5 @@ pub(super) fn elements(request: &Request) -> usize {
             filter.map_or(0, entries)
         }
         _ => 0,
-    }
-}
-
-/// Whether version 0.3.0 does not know the call.
-pub(super) fn is_unknown_to_old_leader(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Pause(_) | Request::Resume(_) | Request::Redeliver(_)
-    )
-}
-
-/// The name and the level of a feature in the request that must not reach an older version, which would go on delivering.
-pub(super) fn gated_feature(request: &Request) -> Option<(&'static str, FeatureLevel)> {
-    let delay = ("delay", FeatureLevel::STORED_LEASES);
-    match request {
-        Request::Declare(request) => {
-            let settings = request.settings.as_ref()?;
-            let leases = (settings.max_leases() > 0).then_some("max_leases");
-            let limit = leases.or(OperationRate::limit_of(settings.max_rate()).map(|_| "max_rate"));
-            let limit = limit.map(|limit| (limit, FeatureLevel::EXPIRY));
-            limit.or((settings.delay_milliseconds() > 0).then_some(delay))
-        }
-        Request::Pull(request) if request.delay_milliseconds() > 0 => Some(delay),
-        Request::Pause(_) => Some(("pause", FeatureLevel::STORED_LEASES)),
-        _ => None,
     }
 }

@@ -29,7 +29,6 @@ use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::{self, PIECE_BYTES, StreamLimiter};
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::relayed::PULLS_MAX;
 use tokio::sync::{Semaphore, watch};
@@ -180,7 +179,6 @@ impl ConsumerRouter {
             .share_for(identity(origin).fairness_key(origin.from));
         let method = methods::name(&request);
         let is_pull = ConsumerRpcCategory::of(&request) == ConsumerRpcCategory::Pull;
-        let asks_for_subject = matches!(&request, Request::List(list) if list.subject.is_some());
         let message = if is_pull {
             self.pull(request, origin).await?
         } else {
@@ -188,12 +186,6 @@ impl ConsumerRouter {
             self.dispatch(request, &route, origin).await?
         };
         let mut response = EncodedConsumerResponse { method, message };
-        if asks_for_subject
-            && let Response::List(list) = response.decode()?
-            && list.consumers.iter().any(|it| it.queue.is_none())
-        {
-            return Err(errors::unknown_to_leader());
-        }
         let guard = &self.node.guard;
         if is_pull
             && guard.hides_operations_from(Some(identity(origin)))
@@ -256,46 +248,10 @@ impl ConsumerRouter {
         route: &LocalOrLeaderRoute,
         origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
-        if let Some((feature, level)) = methods::gated_feature(&request)
-            && let Some(why) = self.missing_level(level, &request, route).await?
-        {
-            return Err(errors::below_level(feature, level, &why));
-        }
         match route {
             LocalOrLeaderRoute::ThisNode => self.serve_as_leader(request, origin).await,
-            LocalOrLeaderRoute::Leader(leader) => {
-                self.check_level(&request, route).await?;
-                Box::pin(self.forward(&request, leader, origin)).await
-            }
+            LocalOrLeaderRoute::Leader(leader) => Box::pin(self.forward(&request, leader, origin)).await,
         }
-    }
-
-    /// `None` if the cluster has this level, or is about to. Workers end at `FEATURE_UNAVAILABLE`, so while a new cluster forms, their
-    /// calls fail as they did before it had a leader.
-    async fn missing_level(
-        &self,
-        level: FeatureLevel,
-        request: &Request,
-        route: &LocalOrLeaderRoute,
-    ) -> Result<Option<String>, Status> {
-        if self.node.core.published().feature_level >= Some(level) {
-            return Ok(None);
-        }
-        let is_of_worker = matches!(
-            request,
-            Request::Declare(_) | Request::Pull(_) | Request::Acknowledge(_)
-        );
-        match Box::pin(self.node.missing_level(level, route)).await? {
-            Some(missing) if missing.is_forming && is_of_worker => Err(errors::forming(&missing.why)),
-            missing => Ok(missing.map(|missing| missing.why)),
-        }
-    }
-
-    async fn check_level(&self, request: &Request, route: &LocalOrLeaderRoute) -> Result<(), Status> {
-        let why = self
-            .missing_level(FeatureLevel::CONSUMERS, request, route)
-            .await?;
-        why.map_or(Ok(()), |why| Err(errors::feature_unavailable(why)))
     }
 
     async fn forward(
@@ -314,18 +270,11 @@ impl ConsumerRouter {
             },
             timeout: origin.time.map(|(_, timeout)| timeout),
         };
-        let is_new = methods::is_unknown_to_old_leader(request);
         let connection = self.forwarder.connection(leader)?;
         let (path, message) = methods::encode(request);
         let request = self.forwarder.request(message, hop, connection.uses_tls())?;
         let call = encoded::call(connection.channel, path, request);
-        match self.forwarder.await_response(leader, call).await {
-            Err(status) if status.code() == Code::Unimplemented && is_new => Err(errors::unknown_to_leader()),
-            Err(status) if status.code() == Code::Unimplemented => Err(errors::feature_unavailable(
-                FeatureLevelBlocker::OldNode(leader.node),
-            )),
-            response => response,
-        }
+        self.forwarder.await_response(leader, call).await
     }
 }
 

@@ -1,22 +1,23 @@
 //! The service Erasures. The leader checks a request, has its replicator find the range, and appends the `$erase` operation. Each member
 //! then carries it out by itself.
 
+mod aged;
 mod preconditions;
 mod schedules;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
 use raftlog_access::{CallerIdentity, Permission, audit_erasure};
 use raftlog_application::entry::SubmissionOperations;
+use raftlog_application::restored::is_after_erasure;
 use raftlog_core::LeaderInfo;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::RaftMember;
-use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::erasure::{ErasureSelection, check_slips, time_limit};
 use raftlog_replicate_log::history_requests::{ErasureProgressRequest, ErasureRangeRequest};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -158,12 +159,8 @@ impl ErasureService {
         leader: &LeaderInfo,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        match self.operations.forwarder.await_response(leader, call).await {
-            Err(status) if status.code() == Code::Unimplemented => Err(preconditions::feature_unavailable(
-                FeatureLevelBlocker::OldNode(leader.node),
-            )),
-            answer => answer.map(Response::into_inner),
-        }
+        let answer = self.operations.forwarder.await_response(leader, call).await;
+        answer.map(Response::into_inner)
     }
 
     async fn commit_index(&self) -> Result<OperationIndex, Status> {
@@ -189,18 +186,16 @@ impl ErasureService {
             )));
         }
         let mut erasure = ErasureSelection::from_request(&request).map_err(|why| invalid(why.to_string()))?;
-        preconditions::check_cluster(&*self.operations.core.status().await)?;
+        check_slips(&request, UNIX_EPOCH.elapsed().unwrap_or_default())
+            .map_err(|slip| invalid(format!("{slip}; or set force if you mean it")))?;
+        preconditions::check_cluster(&self.operations.core).await?;
         let is_dry_run = request.dry_run;
         let request = ErasureRangeRequest { erasure: request };
         let found = self.history.call_own_replicator(&request).await?;
         let mut response = found.range;
         drop(slot);
         if !is_dry_run {
-            if response.covers_expired
-                || self.operations.core.published().feature_level >= Some(FeatureLevel::EXPIRY)
-            {
-                erasure.before = request.erasure.before_micros.filter(|time| *time < u64::MAX);
-            }
+            erasure.before = time_limit(&request.erasure);
             erasure.through = response.through;
             erasure.from = match response.first_index {
                 0 => response.through + 1,
@@ -213,6 +208,7 @@ impl ErasureService {
                 self.append(&erasure, origin).await?.0
             };
         }
+        self.include_aged(&request.erasure, &mut response, origin).await?;
         Ok(response)
     }
 
@@ -254,7 +250,6 @@ impl ErasureService {
         let _slot = self.replicator_calls.acquire().await;
         let commit = self.commit_index().await?;
         let status = self.operations.core.status().await;
-        preconditions::check_level(&status)?;
         // No member is hurried before the index is known to be that of an erasure.
         let own = ErasureProgressRequest {
             erasure: v1::GetErasureRequest {
@@ -271,12 +266,23 @@ impl ErasureService {
             );
             return Err(error::status(Code::OutOfRange, reason::OUT_OF_RANGE, message));
         }
-        let asked = status.configuration.members().iter().filter(|_| index > 0);
+        // A restored or recovered cluster may lack erasures that an archive has, and only the members know of that archive.
+        let may_have_erased = index > 0 || status.parent.is_some();
+        let asked = status.configuration.members().iter().filter(|_| may_have_erased);
         let request = v1::GetErasureRequest { index, ..request };
         let mut members = join_all(asked.map(|member| self.query_member(member, request))).await;
         members.sort_by_key(|member| member.node);
+        let predecessor = status.parent.map(|parent| v1::ErasurePredecessor {
+            cluster_id: parent.cluster.get(),
+            index: parent.operation_index.0,
+            running_hash: parent.running_hash,
+            restore_may_have_erased: status
+                .cluster_id
+                .is_some_and(|own| is_after_erasure(own, parent.cluster)),
+        });
         Ok(v1::GetErasureResponse {
             index,
+            predecessor,
             done: members.iter().all(|member| member.state() == ErasureState::Done),
             members,
         })
@@ -288,7 +294,12 @@ impl ErasureService {
             commit: OperationIndex(0),
         };
         if let Some(response) = self.history.call_member(member, &request).await {
-            return response.member;
+            let mut progress = response.member;
+            if request.erasure.index == 0 {
+                progress.set_state(ErasureState::Done);
+                progress.message.clear();
+            }
+            return progress;
         }
         let message = "its node or its replicator does not answer: start them, or remove the member and destroy its volume";
         v1::MemberErasure {
@@ -301,4 +312,13 @@ impl ErasureService {
 
 fn invalid(message: String) -> Status {
     error::status(Code::InvalidArgument, reason::INVALID_REQUEST, message)
+}
+
+/// The failure after an erasure, which may have left something. The reason of the cause might claim that nothing was appended.
+fn incomplete(erasure: OperationIndex, left: &str, cause: &Status) -> Status {
+    let message = format!(
+        "erasure {erasure} is committed, but {left} may be left ({}): repeat the call, which is safe",
+        cause.message()
+    );
+    error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message)
 }

@@ -1,12 +1,18 @@
 //! The conditions that a cluster has to meet before it erases. Each rejection says how to get there.
 
-use raftlog_core::{EventStoreObstacle, NodeCoreStatus};
+use std::time::Duration;
+
+use raftlog_core::{FeatureObstacle, NodeCoreStatus};
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_replicate_log::erasure::PENDING_MAX;
+use tokio::time::timeout;
 use tonic::Code;
 
 use crate::config::NodeServerConfig;
+use crate::handle::NodeCoreHandle;
+
+/// A request waits this long for members that are about to report their settings, as after an election.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn check_node(config: &NodeServerConfig) -> Result<(), tonic::Status> {
     if config.allow_erasure {
@@ -18,32 +24,28 @@ pub(super) fn check_node(config: &NodeServerConfig) -> Result<(), tonic::Status>
     )))
 }
 
-pub(super) fn check_level(leader: &NodeCoreStatus) -> Result<(), tonic::Status> {
-    if leader.feature_level >= Some(FeatureLevel::CHUNKS) {
-        return Ok(());
-    }
-    Err(feature_unavailable(
-        leader
-            .feature_level_blocker
-            .unwrap_or(FeatureLevelBlocker::Raising),
-    ))
-}
-
-pub(super) fn check_cluster(leader: &NodeCoreStatus) -> Result<(), tonic::Status> {
-    if let Some(obstacle) = leader.event_store_obstacle {
+pub(super) async fn check_cluster(core: &NodeCoreHandle) -> Result<(), tonic::Status> {
+    let mut published = core.watch();
+    let reported = async { published.wait_for(|status| !expects_report(status)).await.is_ok() };
+    // The status decides, however the wait ends.
+    let _ = timeout(REPORT_WAIT_MAX, reported).await;
+    let leader = core.status().await;
+    if let Some(obstacle) = leader.erasure_obstacle {
         let message = obstacle.message("erasure");
         return Err(match obstacle {
-            EventStoreObstacle::DropsOperations(_) => not_applicable(message),
-            EventStoreObstacle::HasExecutor(_) => not_applicable(format!(
-                "{message}; or erase by a restore, as docs/operating/erasure.md says"
-            )),
-            EventStoreObstacle::NotReported(_) => {
-                check_level(leader)?;
+            FeatureObstacle::HasCap(_)
+            | FeatureObstacle::EarlierVersionDrops(_)
+            | FeatureObstacle::LevelTooLow { .. } => not_applicable(message),
+            FeatureObstacle::ExecutorKeepsData(_) | FeatureObstacle::EarlierVersionHasExecutor(_) => {
+                not_applicable(format!(
+                    "{message}; or erase by a restore, as docs/operating/erasure.md says"
+                ))
+            }
+            FeatureObstacle::NotReported(_) => {
                 error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
             }
         });
     }
-    check_level(leader)?;
     let kept = leader.replicator.progress.history.unwrap_or_default();
     if kept.erasure.pending >= PENDING_MAX {
         let message = format!(
@@ -58,10 +60,8 @@ pub(super) fn check_cluster(leader: &NodeCoreStatus) -> Result<(), tonic::Status
     Ok(())
 }
 
-pub(super) fn feature_unavailable(why: FeatureLevelBlocker) -> tonic::Status {
-    let level = FeatureLevel::CHUNKS;
-    let message = format!("erasure needs feature level {level}, which the cluster does not have yet: {why}");
-    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+fn expects_report(leader: &NodeCoreStatus) -> bool {
+    matches!(leader.erasure_obstacle, Some(FeatureObstacle::NotReported(_))) && leader.replicator.connected
 }
 
 fn not_applicable(message: String) -> tonic::Status {

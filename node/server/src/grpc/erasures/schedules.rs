@@ -1,17 +1,21 @@
 //! A selected schedule may fire between the end of an erasure's range and its `$erase` operation, and so copy its data. None fires later. So
 //! the leader searches that interval afterwards, and erases the copies by index. If it fails meanwhile, a repeat of the call finds them again.
+//!
+//! A recurring job copies the data again with each run, until its latest run is erased. So the search goes on up to the last further erasure.
 
 use std::sync::Arc;
 
-use raftlog_proto::{error, reason};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::history_requests::LateFiringsRequest;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::ErasureService;
+use super::{ErasureService, incomplete};
 use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
+
+/// Maximum number of searches after the `$erase` operation.
+const CHASES_MAX: usize = 100;
 
 impl ErasureService {
     /// Returns the index of the last `$erase` operation.
@@ -29,10 +33,11 @@ impl ErasureService {
             let index = service.append(&erasure, &origin).await?;
             let request = LateFiringsRequest {
                 from: OperationIndex(erasure.through + 1),
+                to: index,
                 erasure: index,
             };
             let last = service.erase_late_firings(request, &origin).await;
-            last.map_err(|cause| incomplete(index, &cause))
+            last.map_err(|cause| incomplete(index, "operations that its schedules have just fired", &cause))
         });
         erasing.await.map_err(|_| rejection::timed_out())?
     }
@@ -42,29 +47,18 @@ impl ErasureService {
         mut request: LateFiringsRequest,
         origin: &RequestCallerInfo,
     ) -> Result<OperationIndex, Status> {
-        let mut last = request.erasure;
-        while request.from < request.erasure {
+        let mut chases = 0;
+        while request.from < request.to {
+            chases += usize::from(request.from > request.erasure);
+            if chases > CHASES_MAX {
+                return Err(Status::aborted("a recurring job keeps running: stop its workers"));
+            }
             let found = self.history.call_own_replicator(&request).await?;
             request.from = found.through + 1;
-            if let (Some(&from), Some(&through)) = (found.fired.first(), found.fired.last()) {
-                let erasure = ErasureSelection {
-                    indexes: found.fired.into_iter().collect(),
-                    from,
-                    through,
-                    ..ErasureSelection::default()
-                };
-                last = self.append(&erasure, origin).await?;
+            if let Some(erasure) = ErasureSelection::of_indexes(found.fired) {
+                request.to = self.append(&erasure, origin).await?;
             }
         }
-        Ok(last)
+        Ok(request.to)
     }
-}
-
-/// The reason of the cause might claim that nothing was appended.
-fn incomplete(erasure: OperationIndex, cause: &Status) -> Status {
-    let message = format!(
-        "erasure {erasure} is committed, but operations that its schedules have just fired may be left ({}): repeat the call, which is safe",
-        cause.message()
-    );
-    error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message)
 }

@@ -20,10 +20,9 @@ use raftlog_core::{LeaderInfo, Proposal};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::AppendRequest;
 use raftlog_proto::v1::operations_client::OperationsClient;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::grpc::deadline::until;
 use crate::grpc::forward::{ForwardedAuthRequirement, RequestForwardingContext};
@@ -41,8 +40,6 @@ pub(crate) trait AppendRpcRequest: Sized {
     type Response;
     /// The name of the method in log lines.
     const METHOD: &'static str;
-    /// Whether the call is rejected below feature level 3.
-    const NEEDS_ATTRIBUTES: bool = false;
     /// Whether the call waits while the queue of the core is full, instead of being rejected.
     const WAITS_FOR_QUEUE: bool = false;
 
@@ -56,12 +53,6 @@ pub(crate) trait AppendRpcRequest: Sized {
 
     /// Adds the outcomes of the submissions that [`AppendRpcRequest::restrict`] has removed.
     fn add_refused(_: &mut Self::Response, _: RejectedSubmissions) {}
-
-    /// The feature level below which all its submissions are rejected, if that is not the first. A follower checks this level too,
-    /// because a leader of an earlier version would give another reason.
-    fn level(&self) -> Option<FeatureLevel> {
-        None
-    }
 
     /// The session of the call, or the empty string if it has none.
     fn client_id(&self) -> &str;
@@ -117,18 +108,7 @@ impl OperationsService {
             None => RejectedSubmissions::new(),
         };
         let route = self.route(origin.is_forwarded)?;
-        // The rare cases are boxed, because their futures are many times larger than the rest of the call.
-        if let Some(level) = call.level()
-            && self.core.published().feature_level < Some(level)
-        {
-            let asking = Box::pin(self.missing_level(level, &route));
-            if let Some(missing) = until(origin.response_deadline(), asking)
-                .await
-                .ok_or_else(C::timed_out)??
-            {
-                return Err(rejection::feature_unavailable(level, missing.why));
-            }
-        }
+        // Forwarding is boxed, because its future is many times larger than the rest of the call.
         let mut response = match route {
             LocalOrLeaderRoute::Leader(leader) => Box::pin(self.forward(call, &leader, origin)).await?,
             LocalOrLeaderRoute::ThisNode => {
@@ -187,17 +167,9 @@ impl OperationsService {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let answer = self.forwarder.await_response(leader, C::forward(request, client));
-        match until(origin.response_deadline(), answer)
+        let answer = until(origin.response_deadline(), answer)
             .await
-            .ok_or_else(C::timed_out)?
-        {
-            Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => {
-                Err(rejection::feature_unavailable(
-                    FeatureLevel::ATTRIBUTES,
-                    FeatureLevelBlocker::OldNode(leader.node),
-                ))
-            }
-            answer => answer.map(Response::into_inner),
-        }
+            .ok_or_else(C::timed_out)?;
+        answer.map(Response::into_inner)
     }
 }

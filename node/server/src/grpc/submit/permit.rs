@@ -21,7 +21,7 @@ use crate::grpc::rejection;
 use crate::handle::{NodeCoreAppendCommand, NodeCoreCommand, ProposalResultSender, ProposalResults};
 
 /// The proposals of a request.
-pub(super) type RequestProposals = SmallVec<[Proposal; 1]>;
+pub(super) type RequestProposals = SmallVec<Proposal, 1>;
 
 /// Lets a client append at this node, in one session or in none.
 pub(crate) struct AppendPermit<'a> {
@@ -69,7 +69,6 @@ impl<'a> AppendPermit<'a> {
         let request = ProposalBatch {
             proposals,
             stream: None,
-            needs_attributes: C::NEEDS_ATTRIBUTES,
         };
         let core = &self.service.core;
         let deadline = self.origin.response_deadline();
@@ -102,7 +101,6 @@ impl<'a> AppendPermit<'a> {
         let request = ProposalBatch {
             proposals,
             stream: Some(stream),
-            needs_attributes: false,
         };
         let submit = self.stamp(request, reservation, recipient);
         self.service.core.command(NodeCoreCommand::Submit(submit)).await;
@@ -147,10 +145,9 @@ impl<'a> AppendPermit<'a> {
         let Self { service, origin, .. } = self;
         if rejected == ProposalRejection::LogFull {
             let replicator = &service.core.published().replicator;
-            let failure = rejection::execution_failure(&service.config.replicator_name, replicator);
-            // The error of an executor may quote the operation of another client.
-            let is_hidden = service.guard.hides_operations_from(origin.identity.as_ref());
-            return rejection::log_full(failure.as_deref().filter(|_| !is_hidden));
+            let name = &service.config.replicator_name;
+            let failure = rejection::execution_failure(name, replicator, service.redaction_for(origin));
+            return rejection::log_full(failure.as_deref());
         }
         let intruder = origin
             .identity

@@ -52,11 +52,7 @@ impl AppendRpcRequest for v1::SubmitClientRequestRequest {
         };
         let OperationExecutionOutcome { result, skipped, .. } = match self.wait_for() {
             v1::WaitFor::Committed => OperationExecutionOutcome::default(),
-            v1::WaitFor::Executed => {
-                service
-                    .result(committed.operation_index, origin.execution_deadline())
-                    .await?
-            }
+            v1::WaitFor::Executed => service.result(committed.operation_index, origin).await?,
         };
         Ok(v1::SubmitClientRequestResponse {
             index: committed.operation_index.0,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Read as _, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use super::directory_lock::DirectoryLock;
 use super::in_place;
 use super::page_cache::{self, PageCacheEvictor};
 use super::presence::FilePresenceChecker;
+use super::private_directory::create_private_directory;
 use super::reserve_file::{DiskReserveFile, is_sparse};
 use super::small_file_reserve::SmallFileSpaceReserve;
 use super::zeros::FilePreallocator;
@@ -38,6 +39,10 @@ const RELEASE_WAIT_MAX: Duration = Duration::from_secs(6);
 /// Time between two attempts during that wait.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The modes of a new file before the umask: the usual one, and that for its owner alone.
+const USUAL_FILE_MODE: u32 = 0o666;
+const PRIVATE_FILE_MODE: u32 = 0o600;
+
 /// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
 pub struct FileSystemDiskBackend {
@@ -47,6 +52,7 @@ pub struct FileSystemDiskBackend {
     zeros: FilePreallocator,
     /// Whether new space is always allocated instead of filled with zeros: see [`FileSystemDiskBackend::allocating`].
     always_allocates: bool,
+    file_mode: u32,
     /// The size of recent writes, as a moving average.
     write_bytes: u64,
     /// `None` if the kernel alone decides about cached pages.
@@ -63,7 +69,7 @@ pub struct FileSystemDiskBackend {
 }
 
 impl FileSystemDiskBackend {
-    /// Opens and locks the directory, and creates it if necessary. Ignores files of other applications, such as `lost+found`.
+    /// Opens and locks the directory, and creates it for its owner alone if necessary. Ignores files of other applications, such as `lost+found`.
     pub fn open(directory: &Path) -> Result<Self, StorageOpenError> {
         Self::open_within(directory, Duration::ZERO, |_| {})
     }
@@ -93,6 +99,7 @@ impl FileSystemDiskBackend {
             files: BTreeMap::new(),
             zeros: FilePreallocator::new(),
             always_allocates: false,
+            file_mode: USUAL_FILE_MODE,
             has_removed_leftovers: false,
             write_bytes: 0,
             page_cache: None,
@@ -110,6 +117,13 @@ impl FileSystemDiskBackend {
     #[must_use]
     pub fn allocating(mut self) -> Self {
         self.always_allocates = true;
+        self
+    }
+
+    /// Creates files for their owner alone, because they will leave the directory.
+    #[must_use]
+    pub(crate) fn with_private_files(mut self) -> Self {
+        self.file_mode = PRIVATE_FILE_MODE;
         self
     }
 
@@ -207,6 +221,7 @@ impl FileSystemDiskBackend {
             .write(true)
             .create(true)
             .truncate(true)
+            .mode(self.file_mode)
             .open(path)?;
         if self.needs_attribute {
             in_place::set_attribute(&file);
@@ -628,10 +643,11 @@ impl FileIoError {
 
 /// Creates the directory and its parents, and fsyncs the parent so that the directory survives a crash.
 fn create_directory(directory: &Path) -> io::Result<()> {
-    if directory.is_dir() {
+    let existed = directory.is_dir();
+    create_private_directory(directory)?;
+    if existed {
         return Ok(());
     }
-    fs::create_dir_all(directory)?;
     match directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         Some(parent) => File::open(parent)?.sync_all(),
         None => File::open(".")?.sync_all(),

@@ -7,6 +7,7 @@ mod file_name;
 mod in_place;
 mod page_cache;
 mod presence;
+mod private_directory;
 mod reserve_file;
 mod scanner;
 #[cfg(any(test, feature = "simulation"))]
@@ -21,6 +22,7 @@ pub use directory_lock::{DirectoryLock, LOCK_FILE, LOCK_WAIT_MAX};
 pub use disk_thread::{DiskCallbacks, DiskCompletion, DiskThread};
 pub use file_disk::FileSystemDiskBackend;
 pub use file_name::DataFileName;
+pub use private_directory::{PRIVATE_DIRECTORY_MODE, create_private_directory};
 pub use scanner::BackgroundDiskReader;
 
 /// The size of a sector in bytes. A disk writes a sector completely or not at all.

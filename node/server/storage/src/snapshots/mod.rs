@@ -183,6 +183,7 @@ impl SnapshotStore {
     /// that snapshot.
     pub fn keep_first(&mut self, from: LogIndex) {
         self.first_from = Some(from);
+        self.remove_displaced();
     }
 
     /// The snapshot that [`SnapshotStore::keep_first`] keeps.
@@ -421,6 +422,10 @@ impl SnapshotStore {
         let corrupt = self.corrupt.split_off(&index);
         let old = std::mem::replace(&mut self.corrupt, corrupt);
         self.removals.extend(old.into_iter().map(DataFileName::snapshot));
+        self.remove_displaced();
+    }
+
+    fn remove_displaced(&mut self) {
         let first = self.first().map(|first| first.index);
         let earlier = self
             .kept

@@ -1,6 +1,6 @@
 //! Saves a snapshot to a separate file. The data are written to a temporary directory like an incoming snapshot, and
 //! checked. When the snapshot is complete and on disk, it gets its final name. Until then, an existing file of that
-//! name remains.
+//! name remains. Only its owner can read the file.
 
 use std::fs::{self, File};
 use std::io;
@@ -82,7 +82,8 @@ impl SnapshotFileWriter {
     /// needed.
     pub fn begin(path: &Path, manifest: &StoredSnapshotManifest) -> Result<(Self, u64), SnapshotSaveError> {
         let temporary = temporary_directory(path).map_err(|error| cannot_save(path, error))?;
-        let mut disk = FileSystemDiskBackend::open(&temporary).map_err(|error| cannot_save(path, error))?;
+        let disk = FileSystemDiskBackend::open(&temporary).map_err(|error| cannot_save(path, error))?;
+        let mut disk = disk.with_private_files();
         let opened = begin(&mut disk, manifest).map_err(|error| cannot_save(path, error));
         let path = path.to_owned();
         let index = manifest.index;

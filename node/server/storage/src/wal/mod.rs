@@ -297,6 +297,13 @@ impl<R: WalRecord> Wal<R> {
         segments.map(|segment| self.allocator.segment(segment).used).sum()
     }
 
+    /// The size on disk of the records after `index`. It may leave out the first few, because the sparse index does not list every record.
+    pub fn bytes_after(&self, index: R::Index) -> u64 {
+        let listed = self.sparse_index.bound(index.into());
+        let at = self.sparse_index.find(listed).filter(|_| listed < u64::MAX);
+        at.map_or(0, |at| self.allocator.bytes_from(at.segment, at.offset))
+    }
+
     /// Total size of the headers and batches in all segments.
     pub fn used_bytes(&self) -> u64 {
         self.allocator.bytes_from(0, 0)

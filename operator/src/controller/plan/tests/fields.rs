@@ -1,9 +1,7 @@
 //! Tests the handling of fields that an older CRD has pruned.
 
 use super::*;
-use crate::controller::plan::fields::{
-    FIELDS_LOST, complete, infer_legacy_record, next, removed, restore_executor,
-};
+use crate::controller::plan::fields::{FIELDS_LOST, complete, next, removed};
 use crate::resources::fields::SpecFieldPresenceRecord;
 use crate::resources::meta::CONFIRM_LOST_FIELDS;
 use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
@@ -40,7 +38,6 @@ fn observe_spec(world: &mut RaftClusterFixture, spec: &str, generation: i64, is_
     world.cluster.metadata.generation = Some(generation);
     world.cluster.metadata.annotations = annotations;
     let last = world.observed.fields.take().unwrap_or_default();
-    restore_executor(&mut world.cluster, &last).unwrap();
     let removed = removed(&last, &world.cluster, is_witness);
     let record = next(&last, &world.cluster, &world.observed, &removed);
     complete(&mut world.cluster, &record);
@@ -68,17 +65,9 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
     let edited = format!("{UNSIGNED}\nreplicas: 5");
     let with_variable = format!("{SIGNED}\nenv: [{{name: A, value: b}}]");
     for (before, after, generation, is_witness, expected) in [
-        (
-            ALL,
-            "replicator: {retention: {}}",
-            1,
-            true,
-            "replicator.retention.all",
-        ),
         (SIGNED, UNSIGNED, 1, true, SECRET),
         ("tls: {}\naccess: {}", "{}", 1, false, "access tls"),
         ("archive: {url: 's3://backups'}", "{}", 1, false, "archive"),
-        ("replicator: {retention: {all: false}}", "{}", 1, false, ""),
         ("allowErasure: true", "{}", 1, false, "allowErasure"),
         ("allowErasure: true", "allowErasure: false", 7, false, ""),
         (
@@ -91,17 +80,12 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
         (SIGNED, &edited, 2, true, ""),
         // The operator did not run meanwhile.
         (SIGNED, UNSIGNED, 2, false, ""),
-        (ALL, "{}", 2, false, ""),
         (SIGNED, &edited, 2, false, SECRET),
         (SIGNED, UNSIGNED, 3, false, SECRET),
         (&with_variable, UNSIGNED, 2, false, &format!("env {SECRET}")),
         // No CRD makes these changes.
         (SIGNED, "replicator: {executor: {log: {}}}", 7, false, ""),
         (SIGNED, NONE, 7, false, ""),
-        (NONE, UNSIGNED, 7, false, ""),
-        (NONE, "{}", 7, false, ""),
-        (ALL, "replicator: {retention: {all: false}}", 7, false, ""),
-        (ALL, "replicator: {retention: {age: 1h}}", 7, false, ""),
     ] {
         let mut world = running(before);
         observe_spec(&mut world, after, generation, is_witness);
@@ -109,34 +93,27 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
     }
 }
 
+/// Such a record has fields that every CRD has from 0.5.0 on.
 #[test]
-fn the_loss_of_expire_only_stops_expiry() {
-    let mut world = running(&format!("{ALL}\nexpire: [{{prefix: jobs/, after: 7d}}]"));
-    let recorded: Vec<_> = world.observed.fields.as_ref().unwrap().present.keys().collect();
-    assert_eq!(
-        recorded,
-        ["replicator.retention.all"],
-        "an older operator reads this record"
-    );
-    observe_spec(&mut world, ALL, 1, false);
-    assert_eq!(lost(&world), "");
-    assert_eq!(world.template(), running(ALL).template());
-}
-
-#[test]
-fn the_loss_of_hibernate_halts_nothing() {
-    let mut world = running(&format!("{ALL}\nhibernate: true"));
-    assert!(
-        !world
-            .observed
-            .fields
-            .as_ref()
-            .unwrap()
-            .present
-            .contains_key("hibernate")
-    );
-    observe_spec(&mut world, ALL, 1, false);
-    assert_eq!(lost(&world), "");
+fn a_record_of_the_last_release_halts_only_for_what_is_missing() {
+    for (field, spec, expected) in [
+        ("replicator.retention.all", ALL, ""),
+        (
+            "replicator.retention.all",
+            "replicator: {retention: {age: 1h}}",
+            "",
+        ),
+        ("replicator.retention.all", "{}", "replicator.retention.all"),
+        ("replicator.executor.none", NONE, ""),
+        ("replicator.executor.none", UNSIGNED, ""),
+    ] {
+        let mut world = running(spec);
+        let record = world.observed.fields.as_mut().unwrap();
+        record.present.insert(field.into(), String::new());
+        observe_spec(&mut world, spec, 7, false);
+        assert_eq!(lost(&world), expected, "{field} with {spec}");
+        assert!(!world.observed.fields.unwrap().present.contains_key(field));
+    }
 }
 
 #[test]
@@ -168,27 +145,6 @@ fn nothing_but_labels_changes_until_the_fields_return() {
 }
 
 #[test]
-fn a_pruned_executor_stays_none_and_no_other_is_guessed() {
-    const PRUNED: &str = "replicator: {executor: {}}";
-    let mut world = running(NONE);
-    let before = world.pod(1).revision.clone();
-    for generation in [1, 1, 2] {
-        observe_spec(&mut world, PRUNED, generation, false);
-        assert_eq!((world.plan().problem, &world.plan().revision), (None, &before));
-    }
-    observe_spec(&mut world, UNSIGNED, 3, true);
-    assert_ne!(world.plan().revision, before);
-    world.set_spec(PRUNED);
-    let rejection = restore_executor(&mut world.cluster, world.observed.fields.as_ref().unwrap());
-    assert!(
-        rejection
-            .unwrap_err()
-            .to_string()
-            .contains("exactly one executor")
-    );
-}
-
-#[test]
 fn an_annotation_confirms_one_loss_only() {
     let mut world = running(ACCESS);
     observe_spec(&mut world, "{}", 1, true);
@@ -202,30 +158,79 @@ fn an_annotation_confirms_one_loss_only() {
 
 #[test]
 fn only_false_or_a_limit_ends_the_retention_of_everything() {
-    let mut confirmed = running(ALL);
-    observe_spec(&mut confirmed, "{}", 1, true);
-    confirm(&mut confirmed);
-    for (mut world, generation) in [(confirmed, 1), (running(ALL), 2)] {
+    for generation in [1, 2] {
+        let mut world = running(ALL);
         let before = world.pod(1).revision.clone();
         observe_spec(&mut world, "{}", generation, true);
         assert_eq!((world.plan().problem, world.plan().revision), (None, before));
     }
     for retention in ["{all: false}", "{age: 1h}"] {
         let mut world = running(ALL);
-        // The decision also stays if its field goes.
-        for (generation, retention) in [(2, retention), (3, "{}")] {
-            observe_spec(
-                &mut world,
-                &format!("replicator: {{retention: {retention}}}"),
-                generation,
-                true,
-            );
-            let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
-            for name in pod::RETAIN_ALL_VARIABLES {
-                let variable = json!({"name": name, "value": "false"}).to_string();
-                assert!(set.contains(&variable) && !set.contains("--retain-all"), "{set}");
-            }
+        observe_spec(
+            &mut world,
+            &format!("replicator: {{retention: {retention}}}"),
+            2,
+            true,
+        );
+        let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
+        for name in pod::RETAIN_ALL_VARIABLES {
+            let variable = json!({"name": name, "value": "false"}).to_string();
+            assert!(set.contains(&variable) && !set.contains("--retain-all"), "{set}");
         }
+        // Neither the cap nor the flag outlives its field now.
+        observe_spec(&mut world, "replicator: {retention: {}}", 3, true);
+        let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
+        assert!(!set.contains("RETAIN") && !set.contains("--retain-all"), "{set}");
+    }
+}
+
+#[test]
+fn only_nodes_that_drop_by_default_pass_their_flag_on() {
+    for (level, expected) in [(6, Some(true)), (7, None)] {
+        let mut world = running("{}");
+        world.retain_from(2, 1);
+        world.status(2, |status| status.feature_level_max = level);
+        observe_spec(&mut world, "{}", 1, true);
+        assert_eq!(world.cluster.spec.replicator.retention.all, expected);
+    }
+}
+
+#[test]
+fn only_images_of_the_last_release_have_the_template_of_its_operator() {
+    let with_level = |spec: &str, retains_all, level| {
+        let mut world = running(spec);
+        let released = pod::PinnedPodSettings {
+            defaults: resources::pod_defaults::PodDefaultsVersion::LATEST,
+            certificates: false,
+            restore: resources::bootstrap::RestoreContainerStage::Finished,
+            http_api: true,
+            ends_retain_all: retains_all == Some(false),
+            replicator: pod::ReplicatorDefaults::Released,
+        };
+        let template = pod::template_with(&world.cluster, &world.images, released);
+        run(&mut world, template);
+        world.observed.fields.as_mut().unwrap().retains_all = retains_all;
+        world.status(1, |status| status.feature_level_max = level);
+        world
+    };
+    for (spec, retains_all) in [("{}", None), ("{}", Some(false)), (UNSIGNED, None)] {
+        for (level, stays) in [(0, true), (6, true), (7, false)] {
+            let mut world = with_level(spec, retains_all, level);
+            assert_eq!(
+                world.plan().revision == world.pod(1).revision,
+                stays,
+                "{spec} at {level}"
+            );
+        }
+    }
+    for (change, prints) in [
+        ("log: {level: debug}", true),
+        ("image: {node: 'node:next'}", false),
+    ] {
+        let mut world = with_level("{}", None, 6);
+        world.set_spec(change);
+        let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
+        assert_eq!(set.contains("REPLICATOR_EXECUTOR"), prints, "{change}");
     }
 }
 
@@ -239,6 +244,7 @@ fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything(
         restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: true,
         ends_retain_all: false,
+        replicator: pod::ReplicatorDefaults::Released,
     };
     let template = pod::template_with(&world.cluster, &world.images, released);
     run(&mut world, template);
@@ -247,62 +253,6 @@ fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything(
     observe_spec(&mut world, LIMIT, 1, true);
     let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
     assert!(set.contains("RAFT_RETAIN_ALL"), "{set}");
-}
-
-#[test]
-fn the_objects_of_a_released_operator_show_what_its_spec_had() {
-    let both =
-        "replicator: {retention: {all: true}, executor: {http: {url: 'http://a', signingSecretName: key}}}";
-    for (spec, expected) in [
-        (
-            both,
-            "replicator.executor.http.signingSecretName replicator.retention.all",
-        ),
-        ("tls: {clients: Require}", "tls"),
-        ("tls: {clients: 'Off'}", "tls"),
-        ("tls: {clients: Allow, secretName: mine}", "tls"),
-        ("tls: {clientCA: {configMapName: clients}}", "tls"),
-        // These are the defaults.
-        ("tls: {clients: Allow}", ""),
-        ("archive: {url: 's3://backups'}", "archive"),
-        (ACCESS, "access"),
-        ("{}", ""),
-    ] {
-        let mut world = running(spec);
-        let settings = pod::PinnedPodSettings {
-            defaults: resources::pod_defaults::PodDefaultsVersion::LATEST,
-            certificates: true,
-            restore: resources::bootstrap::RestoreContainerStage::Finished,
-            http_api: true,
-            ends_retain_all: false,
-        };
-        let mut set = RaftClusterFixture::stateful_set_of(&world.plan()).clone();
-        set["spec"]["template"] = pod::template_with(&world.cluster, &world.images, settings);
-        let has_archiver = world.cluster.spec.archive.is_some();
-        let access = resources::tls::access(&world.cluster, raftlog_tls::TlsMode::Require, 3);
-        let file = resources::tls::access_file_of(access.body.as_ref().unwrap());
-        for (spec, expected) in [(spec, ""), (UNSIGNED, expected)] {
-            world.observed.fields = Some(infer_legacy_record(&set, None, file.as_ref(), has_archiver));
-            observe_spec(&mut world, spec, 1, false);
-            assert_eq!(lost(&world), expected, "{spec}");
-        }
-    }
-}
-
-#[test]
-fn the_last_template_that_worked_shows_what_an_older_operator_is_removing() {
-    let good = running(SIGNED).observed.record.good_template;
-    for (changed_by, expected) in [
-        ("operator", "replicator.executor.http.signingSecretName"),
-        ("spec", ""),
-    ] {
-        let mut world = running(UNSIGNED);
-        let mut set = RaftClusterFixture::stateful_set_of(&world.plan()).clone();
-        set["metadata"]["annotations"]["raftlog.io/changed-by"] = json!(changed_by);
-        world.observed.fields = Some(infer_legacy_record(&set, good.as_ref(), None, false));
-        observe_spec(&mut world, UNSIGNED, 1, false);
-        assert_eq!(lost(&world), expected, "{changed_by}");
-    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests the order in which pods stop for a hibernation, the limits of its waits, and waking.
 
-use jiff::SignedDuration;
+use k8s_openapi::jiff::SignedDuration;
 
 use super::*;
 use crate::controller::observe::archiver::{ArchiverStatus, ObservedArchiveState};

@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn scaling_down_keeps_a_holder_of_the_retained_history() {
     let mut world = RaftClusterFixture::formed(3);
-    world.set_spec("replicas: 1\nreplicator: {retention: {all: true}}");
+    world.set_spec("replicas: 1");
     for (node, first) in [(1, 500), (2, 500), (3, 1)] {
         world.retain_from(node, first);
     }
@@ -20,7 +20,7 @@ fn scaling_down_keeps_a_holder_of_the_retained_history() {
         "its volume was given up"
     );
     world.status(3, |status| status.member_id = member(3));
-    world.set_spec("replicas: 1");
+    world.set_spec("replicas: 1\nreplicator: {retention: {all: false}}");
     assert_eq!(
         world.next_step(),
         "remove 102, remove 103",
@@ -31,7 +31,7 @@ fn scaling_down_keeps_a_holder_of_the_retained_history() {
 #[test]
 fn scaling_down_waits_only_for_a_partial_history_that_a_node_can_pass_on() {
     let mut world = RaftClusterFixture::formed(3);
-    world.set_spec("replicas: 1\nreplicator: {retention: {all: true}}");
+    world.set_spec("replicas: 1");
     for (node, first) in [(1, 500), (2, 495), (3, 490)] {
         world.retain_from(node, first);
         world.status(node, |status| status.first_index = 900);
@@ -47,7 +47,7 @@ fn scaling_down_waits_only_for_a_partial_history_that_a_node_can_pass_on() {
 #[test]
 fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
     let mut world = RaftClusterFixture::formed(3);
-    world.set_spec("replicas: 5\nreplicator: {retention: {all: true}}");
+    world.set_spec("replicas: 5\nlog: {level: debug}");
     world.add_stateful_set(5);
     world.add_pod(4);
     world.add_member(4, member(4), false);
@@ -70,7 +70,6 @@ fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
 #[test]
 fn only_an_intact_history_counts_as_a_copy() {
     let mut world = RaftClusterFixture::formed(3);
-    // The volumes remember the setting.
     world.set_spec("replicas: 1");
     world.move_history(2, HistoryState::InReplicator);
     world.move_history(3, HistoryState::Damaged);

@@ -135,3 +135,53 @@ fn the_node_of_a_removed_member_restarts_as_a_new_member() {
     let problem = world.plan().problem.unwrap();
     assert!(problem.message.contains("delete PVC data-demo-3"), "{problem:?}");
 }
+
+/// The pods of the voters run the executor `exec`, and the StatefulSet has the template of this spec.
+fn leaving_exec(voters: u32, spec: &str) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(voters);
+    world.set_spec(spec);
+    world.add_stateful_set(3);
+    for node in 1..=voters {
+        world.pod(node).revision = Some("of exec".into());
+        world.execute(node, 0).kind = "exec".into();
+    }
+    world
+}
+
+fn add_ready_learner(world: &mut RaftClusterFixture, node: u32, member_id: u64) {
+    world.add_pod(node);
+    world.pod(node).ready = true;
+    world.status(node, |status| {
+        status.member_id = member_id;
+        status.cluster_id = CLUSTER_ID;
+    });
+    world.execute(node, 0).kind = "none".into();
+    world.add_member(node, member_id, false);
+}
+
+#[test]
+fn learners_with_another_executor_wait_for_the_rollout_unless_it_needs_them() {
+    let mut world = leaving_exec(1, "replicator: {executor: {none: {}}}");
+    add_ready_learner(&mut world, 2, 102);
+    add_ready_learner(&mut world, 3, 103);
+    assert_eq!(world.next_step(), "evict demo-0");
+    world.claim(1).deleting = true;
+    assert_eq!(world.next_step(), "promote 102, promote 103 by force");
+    world.execute(1, 0).kind = "log".into();
+    assert_eq!(world.next_step(), "promote 102, promote 103");
+}
+
+#[test]
+fn a_lost_volume_is_replaced_by_force_unless_the_executor_may_be_forgotten() {
+    for (spec, expected) in [
+        (
+            "replicator: {executor: {none: {}}}",
+            "promote 202, remove 102 by force",
+        ),
+        ("{}", "promote 202, remove 102"),
+    ] {
+        let mut world = leaving_exec(3, spec);
+        add_ready_learner(&mut world, 2, 202);
+        assert_eq!(world.next_step(), expected);
+    }
+}

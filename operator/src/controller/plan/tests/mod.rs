@@ -1,5 +1,6 @@
 //! Tables of cluster states and of the steps that the plan takes in them, one file for each rule.
 
+mod access;
 mod claims;
 mod copy;
 mod feature_level;

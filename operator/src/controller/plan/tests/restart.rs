@@ -205,3 +205,21 @@ fn an_unready_single_replica_restarts() {
     world.status(1, |status| status.ready = false);
     assert_eq!(world.next_step(), "delete demo-0");
 }
+
+#[test]
+fn a_member_that_is_behind_with_a_full_disk_gets_a_cap_first() {
+    let mut world = RaftClusterFixture::formed(3);
+    world.set_spec("replicator: {retention: {bytes: 1Gi}}");
+    world.add_stateful_set(3);
+    world.leader().unwrap().progress[0].caught_up = false;
+    assert!(
+        world
+            .next_step()
+            .contains("until node 2 is ready and has caught up")
+    );
+    world.status(2, |status| status.disk_full = true);
+    assert_eq!(world.next_step(), "delete demo-1");
+    world.disconnect(3);
+    world.pod(3).revision = Some(world.revision());
+    assert!(world.next_step().starts_with("waits"), "{}", world.next_step());
+}

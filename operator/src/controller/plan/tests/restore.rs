@@ -73,6 +73,7 @@ fn pods_that_a_released_operator_restored_do_not_restart() {
         restore: RestoreContainerStage::Leftover,
         http_api: false,
         ends_retain_all: false,
+        replicator: pod::ReplicatorDefaults::Released,
     };
     let released = pod::template_with(&world.cluster, &world.images, kept);
     let revision = pod::revision(&released).map(str::to_owned);

@@ -51,6 +51,30 @@ fn a_failed_rollout_stops_and_restores_the_last_good_template() {
 }
 
 #[test]
+fn a_pod_that_returns_from_a_failed_executor_names_another() {
+    let mut world = RaftClusterFixture::formed(3);
+    let good = world.revision();
+    world.set_spec("replicator: {executor: {stateMachine: {image: missing}}}");
+    world.add_stateful_set(3);
+    world.pod(3).revision = Some(world.revision());
+    world.disconnect(3);
+    world.pod(3).unready_seconds = 40;
+    world.pod(3).problem = Some(PodProblem {
+        of_container: true,
+        ..PodProblem::default()
+    });
+    assert_eq!(world.revision(), good, "no other pod restarts");
+    let plan = world.plan();
+    let replicator = &RaftClusterFixture::stateful_set_of(&plan)["spec"]["template"]["spec"]["containers"][1];
+    let none = json!({"name": "REPLICATOR_EXECUTOR", "value": "none"});
+    assert_eq!(replicator["name"], "replicator");
+    assert!(
+        replicator["env"].as_array().unwrap().contains(&none),
+        "{replicator}"
+    );
+}
+
+#[test]
 fn an_unschedulable_pod_does_not_stop_a_rollout() {
     let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nimage: {pullPolicy: Never}");
@@ -236,6 +260,7 @@ fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
         restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: false,
         ends_retain_all: false,
+        replicator: pod::ReplicatorDefaults::Released,
     };
     let before = pod::template_with(&world.cluster, &world.images, released);
     let revision = pod::revision(&before).map(str::to_owned);
@@ -252,5 +277,21 @@ fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
         world.set_spec(spec);
         let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
         assert!(set.contains("RAFT_HTTP_API_HOSTS"), "{spec}");
+    }
+}
+
+#[test]
+fn images_of_the_last_release_get_the_rules_of_expiry_in_their_template() {
+    let mut world = RaftClusterFixture::formed(3);
+    world.set_spec("replicas: 3\nexpire: [{prefix: jobs/, after: 7d}]");
+    let has_rule = |world: &RaftClusterFixture| {
+        let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
+        set.contains("jobs/=7d")
+    };
+    for (level, expected) in [(7, false), (6, true)] {
+        for node in 1..=3 {
+            world.pod(node).node.as_mut().unwrap().feature_level_max = level;
+        }
+        assert_eq!(has_rule(&world), expected, "{level}");
     }
 }

@@ -56,6 +56,23 @@ fn a_cluster_without_certificates_has_none_of_their_objects() {
 }
 
 #[test]
+fn the_console_of_a_new_cluster_comes_after_its_access_files() {
+    let mut world = RaftClusterFixture::new("tls: {}\nconsole: {enabled: true}");
+    let order = |world: &RaftClusterFixture| {
+        let objects = world.plan().objects.into_iter();
+        let names = objects.map(|object| object.to_string());
+        let wanted = ["ConfigMap demo-access", "Deployment demo-console"];
+        names
+            .filter(|name| wanted.contains(&name.as_str()))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    assert_eq!(order(&world), "");
+    world.observed.certificates = Some(ClusterCertificates::default());
+    assert_eq!(order(&world), "ConfigMap demo-access, Deployment demo-console");
+}
+
+#[test]
 fn a_new_cluster_begins_with_tls_once_its_certificates_exist() {
     for (spec, by_default) in [("tls: {}", false), ("replicas: 3", true)] {
         let mut world = RaftClusterFixture::new(spec);

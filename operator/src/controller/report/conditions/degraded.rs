@@ -22,6 +22,13 @@ pub const NODE_MISSING: &str = "NodeMissing";
 
 impl ClusterStatusContext<'_> {
     pub(super) fn degraded(&self) -> StatusConditionValue {
+        let fault = self.fault_or_notice();
+        // An open cluster may stay so for long, and must not hide a fault meanwhile.
+        let open = self.open_by_default().filter(|_| fault.is_true != Some(true));
+        open.unwrap_or(fault)
+    }
+
+    fn fault_or_notice(&self) -> StatusConditionValue {
         if let Some(message) = self.watch_failure {
             return degraded_by(CANNOT_WATCH, message);
         }

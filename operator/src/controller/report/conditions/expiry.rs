@@ -3,6 +3,7 @@
 
 use kube::ResourceExt as _;
 use raftlog_health::words;
+use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::v1::{ExpiryStatus, NodeStatus, PrefixExpiry, PrefixExpiryState};
 
 use super::ClusterStatusContext;
@@ -10,7 +11,7 @@ use crate::controller::report::condition::{EXPIRY_HELD_BACK, EXPIRY_PENDING, Sta
 use crate::controller::report::members::index;
 use crate::crd::expiry::{ExpiryRuleSpec, parse_rules};
 use crate::crd::status::AnnouncedExpiryStatus;
-use crate::resources::pod::EXPIRE_VARIABLE;
+use crate::resources::expiry::is_by_variable;
 use crate::text::excerpt;
 
 /// The states in which a rule does not act, the most urgent first, each with its reason and explanation.
@@ -40,8 +41,8 @@ impl ClusterStatusContext<'_> {
         let differing = self.pods_with(|status| self.has_other_rules(status));
         if !differing.is_empty() {
             let message = format!(
-                "the rules differ from spec.expire in {differing}, and the leader's rules apply: see Progressing for the restart of these \
-                 pods, whose images must be of 0.5.0 or later"
+                "the rules differ from spec.expire in {differing}, and the leader's rules apply: if this lasts, see Progressing, and \
+                 check that the kubelets of these pods respond"
             );
             return pending("RulesDiffer", message);
         }
@@ -63,6 +64,13 @@ impl ClusterStatusContext<'_> {
         self.expiry_verdict(EXPIRY_PENDING, "Active", "the leader applies all rules")
     }
 
+    /// Whether `spec.expire` is on its way to a node.
+    pub(super) fn awaits_expiry_rules(&self) -> bool {
+        self.observed
+            .statuses()
+            .any(|status| self.has_other_rules(status))
+    }
+
     pub(super) fn expiry_held_back(&self) -> StatusConditionValue {
         let held = self.expiring_prefixes().iter().find_map(|prefix| {
             let hold = prefix.hold.as_ref()?;
@@ -72,9 +80,27 @@ impl ClusterStatusContext<'_> {
             return self.expiry_verdict(
                 EXPIRY_HELD_BACK,
                 "NotHeldBack",
-                "no consumer holds a rule back for longer than its age",
+                "nothing holds a rule back for longer than its age",
             );
         };
+        if consumer.is_empty() && rule.starts_with(SCHEDULE_PREFIX) {
+            let message = format!(
+                "a pending schedule has held the rule {} back for longer than its age, so the data of later schedules stay readable and \
+                 the volumes fill: cancel it, and set it under a prefix of its own; {}",
+                excerpt(rule),
+                self.expiry_advice()
+            );
+            return StatusConditionValue::new(EXPIRY_HELD_BACK, true, "PendingSchedule", message);
+        }
+        if consumer.is_empty() {
+            let message = format!(
+                "a parked operation of the executor has held the rule {} back for longer than its age, so the volumes fill: retry or drop \
+                 it; {}",
+                excerpt(rule),
+                self.expiry_advice()
+            );
+            return StatusConditionValue::new(EXPIRY_HELD_BACK, true, "Executor", message);
+        }
         let message = format!(
             "consumer {consumer} has held the rule {} back for longer than its age, so the volumes fill: let it handle or drop its oldest \
              operation, or delete it; {}",
@@ -123,10 +149,8 @@ impl ClusterStatusContext<'_> {
     /// Whether the rules of a node are neither those of the spec, nor come from `spec.env`.
     fn has_other_rules(&self, status: &NodeStatus) -> bool {
         let spec = &self.desired.cluster.spec;
-        let is_by_variable =
-            spec.expire.is_empty() && spec.env.iter().any(|variable| variable.name == EXPIRE_VARIABLE);
         let configured = status.expiry.iter().flat_map(|expiry| &expiry.configured_rules);
-        !is_by_variable
+        !is_by_variable(self.desired.cluster)
             && parse_rules(configured) != parse_rules(spec.expire.iter().map(ExpiryRuleSpec::text))
     }
 
@@ -141,8 +165,7 @@ impl ClusterStatusContext<'_> {
 
     fn expiring_prefixes(&self) -> &[PrefixExpiry] {
         self.leader_expiry()
-            .map(|expiry| expiry.prefixes.as_slice())
-            .unwrap_or_default()
+            .map_or_default(|expiry| expiry.prefixes.as_slice())
     }
 
     fn prefixes_in(&self, state: PrefixExpiryState) -> impl Iterator<Item = &PrefixExpiry> {
@@ -172,6 +195,7 @@ mod tests {
 
     fn hold(expiry: &mut ExpiryStatus, held_milliseconds: u64) {
         expiry.prefixes[0].hold = Some(ExpiryHold {
+            consumer: "mailer".into(),
             held_milliseconds,
             ..ExpiryHold::default()
         });
@@ -180,9 +204,22 @@ mod tests {
     #[test]
     fn the_conditions_compare_the_spec_with_the_report_of_the_leader() {
         const RULE: &str = "expire: [{prefix: jobs/, after: 60s}]";
-        let cases: [(&str, ExpiryStatusEdit, &str); 9] = [
+        let cases: [(&str, ExpiryStatusEdit, &str); 11] = [
             (RULE, |it| hold(it, 60_000), "Fine Active NotHeldBack"),
             (RULE, |it| hold(it, 60_001), "ExpiryHeldBack Active Consumer"),
+            (
+                RULE,
+                |it| it.prefixes[0].hold.get_or_insert_default().held_milliseconds = 60_001,
+                "ExpiryHeldBack Active Executor",
+            ),
+            (
+                RULE,
+                |it| {
+                    it.prefixes[0].rule.insert_str(0, SCHEDULE_PREFIX);
+                    it.prefixes[0].hold.get_or_insert_default().held_milliseconds = 60_001;
+                },
+                "ExpiryHeldBack Active PendingSchedule",
+            ),
             (
                 RULE,
                 |it| it.prefixes[0].set_state(PrefixExpiryState::Announced),
@@ -199,7 +236,7 @@ mod tests {
                 |it| it.configured_rules.clear(),
                 "Fine RulesDiffer NotReported",
             ),
-            // A rule that was removed acts until the leader restarts.
+            // A rule that was removed acts until the leader has read that.
             ("", |_| {}, "Fine RulesDiffer NotHeldBack"),
             ("", |it| it.configured_rules.clear(), "Fine NoRules NoRules"),
             (

@@ -1,7 +1,7 @@
 //! Condition `FeatureLevelPending`: a member supports a higher feature level than the cluster has, and why the leader does not raise it.
 
 use kube::ResourceExt as _;
-use raftlog_health::{FeatureLevelLagReason, VersionRollbackFeasibility};
+use raftlog_health::{FeatureLevelLagReason, SERVED_LEVEL_MIN, VersionRollbackFeasibility};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
 use super::ClusterStatusContext;
@@ -12,6 +12,7 @@ use crate::text::excerpt;
 impl ClusterStatusContext<'_> {
     pub(super) fn feature_level_pending(&self) -> StatusConditionValue {
         let level = self.observed.feature_levels().level;
+        let advice = advice_below_served_level(level);
         let (reason, why) = match (
             self.situation.leader_status(),
             self.situation.feature_level_lag_reason(level),
@@ -21,8 +22,9 @@ impl ClusterStatusContext<'_> {
                 return StatusConditionValue::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
             }
             (_, None) => {
-                let message =
-                    format!("the cluster is at feature level {level}, the highest that its nodes support");
+                let message = format!(
+                    "the cluster is at feature level {level}, the highest that its nodes support{advice}"
+                );
                 return StatusConditionValue::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
             }
             (_, Some(FeatureLevelLagReason::OldLeader(node))) => {
@@ -30,7 +32,7 @@ impl ClusterStatusContext<'_> {
             }
             (_, Some(FeatureLevelLagReason::Wait(wait, rollback))) => self.cause(wait, &rollback),
         };
-        let message = format!("the cluster is at feature level {level}: {why}");
+        let message = format!("the cluster is at feature level {level}: {why}{advice}");
         StatusConditionValue::new(FEATURE_LEVEL_PENDING, true, reason, message)
     }
 
@@ -70,12 +72,21 @@ impl ClusterStatusContext<'_> {
             ),
             FeatureLevelWaitKind::Command => (
                 "AwaitsCommand",
-                format!(
-                    "it keeps all operations, so it waits for raftctl feature-level raise, and {rollback}"
-                ),
+                format!("it waits for raftctl feature-level raise, and {rollback}"),
             ),
             FeatureLevelWaitKind::Raising => ("Raising", "the leader is raising it".into()),
             FeatureLevelWaitKind::Unspecified => ("HeldBack", excerpt(&wait.message)),
         }
     }
+}
+
+/// The end of the message for a cluster that current images cannot serve; empty for other clusters.
+fn advice_below_served_level(level: u32) -> String {
+    if !(1..SERVED_LEVEL_MIN).contains(&level) {
+        return String::new();
+    }
+    format!(
+        ". Images after version 0.5.0 serve only from level {SERVED_LEVEL_MIN}: before you set them, run raftctl feature-level raise, with \
+         images of 0.5.0 in all pods"
+    )
 }

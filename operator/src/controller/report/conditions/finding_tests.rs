@@ -6,14 +6,15 @@ use raftlog_health::{
     ClusterHealth, HealthFindingKind, LivenessEvidence, NodeObservation, StatusFetchError, UnreachableReason,
 };
 use raftlog_proto::v1::{
-    ExecutionPace, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, HistoryState, NodeStatus,
-    NotReadyKind, NotReadyReason, ParkingStatus, PrefixExpiry, PrefixExpiryState, ReplicatorStatus, Role,
-    UnreachableMember,
+    ArchiverCall, ExecutionPace, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, HistoryState,
+    NodeStatus, NotReadyKind, NotReadyReason, ParkingStatus, PrefixExpiry, PrefixExpiryState,
+    ReplicatorStatus, Role, UnreachableMember,
 };
 
 use super::tests::states;
 use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::fixture::{RaftClusterFixture, member};
+use crate::controller::observe::replicator_versions::mismatch;
 use crate::controller::report::findings::NO_ADVICE;
 use crate::controller::report::lag::ExecutionLagTracker;
 
@@ -91,13 +92,22 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
             it.replicator().connected = false;
             it.fail_readiness(NotReadyKind::ReplicatorDisconnected);
         };
-        OldReplicator => "Degraded=true NodeMissing", |it| {
-            it.node(3).feature_level = 2;
-            it.replicator().feature_level_max = 1;
-            it.fail_readiness(NotReadyKind::ReplicatorDisconnected);
+        ReplicatorVersionDiffers => "Degraded=true VersionsDiffer", |it| {
+            it.replicator().connected = false;
+            it.fail_readiness(NotReadyKind::ReplicatorVersion);
+            it.world.pod(3).problem = mismatch("0.6.0", "0.5.0");
+        };
+        FeatureLevelTooLow => "Degraded=true FeatureLevelTooLow", |it| {
+            for node in NODES {
+                it.node(node).feature_level = 5;
+                it.node(node).feature_level_max = 6;
+            }
+            it.node(3).feature_level_max = 7;
+            it.fail_readiness(NotReadyKind::FeatureLevel);
         };
         DifferentClusters => "Degraded=true ForeignData", |it| it.node(3).cluster_id += 1;
         SecurityFiles => "Degraded=true CertificateUnusable", |it| it.node(3).security_problem = "expired".into();
+        DiskFilling => "VolumeNearlyFull=true NoMaxSize", |it| it.world.forecast(3, 60);
         DiskFull => "Degraded=true DiskFull", |it| it.node(3).disk_full = true;
         LogFull => "Degraded=true LogFull", |it| it.node(3).log_full = true;
         SnapshotsFail => "Degraded=true SnapshotsFail", |it| it.node(3).snapshot_failure.get_or_insert_default().attempts = 3;
@@ -111,14 +121,17 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
         LogTimeBehind => "Degraded=true LogTimeBehind", |it| it.node(1).log_time_offset_micros = Some(-HOUR_MICROS);
         ClocksDiffer => "Degraded=false ClocksDiffer", |it| {
             let follower = &mut it.node(1).progress[0];
-            follower.feature_level_max = 1;
+            follower.feature_level_max = 7;
             follower.clock_offset_micros = Some(HOUR_MICROS);
         };
-        OldArchiver => "Degraded=false OldArchiver", |it| it.node(1).feature_gate.get_or_insert_default().old_archiver = "it called".into();
-        ArchiverRejected => "Degraded=false ArchiverRejected", |it| it.node(1).rejected_archiver = "a client".into();
-        FlagWaits => "Degraded=false FlagWaits", |it| {
-            it.node(1).feature_level = 5;
-            it.node(1).feature_gate.get_or_insert_default().waiting_flags.push("--open-queues-max".into());
+        ArchiverRejected => "Degraded=false ArchiverRejected", |it| {
+            it.node(1).feature_level = 7;
+            it.node(1).feature_level_max = 7;
+            it.node(2).archiver_calls.push(ArchiverCall {
+                name: "a client".into(),
+                age_milliseconds: 0,
+                feature_level_max: 6,
+            });
         };
         ParkingUnavailable => "Degraded=false ParkingUnavailable", |it| it.parking().unavailable = "the disk is full".into();
         Skipped => "Degraded=false OperationsSkipped", |it| it.executor().skipped_operations = 1;
@@ -152,7 +165,11 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
 
         ExpiryAnnounced => "ExpiryPending=true Announced", |it| it.expiring_prefix().set_state(PrefixExpiryState::Announced);
         ExpiryBlocked => "Degraded=true ExpiryBlocked", |it| it.expiring_prefix().set_state(PrefixExpiryState::TooManyPrefixes);
-        ExpiryHeldBack => "ExpiryHeldBack=true Consumer", |it| it.expiring_prefix().hold.get_or_insert_default().held_milliseconds = 61_000;
+        ExpiryHeldBack => "ExpiryHeldBack=true Consumer", |it| {
+            let hold = it.expiring_prefix().hold.get_or_insert_default();
+            hold.consumer = "mailer".into();
+            hold.held_milliseconds = 61_000;
+        };
         ExpiryRulesDiffer => "ExpiryPending=true RulesDiffer", |it| it.node(3).expiry = Some(RaftClusterFixture::active_expiry());
         SchedulesLate => "Degraded=true SchedulesLate", |it| it.node(1).schedules.get_or_insert_default().late_seconds = 60;
 

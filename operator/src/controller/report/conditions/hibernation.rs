@@ -84,6 +84,7 @@ impl ClusterStatusContext<'_> {
             .or_else(|| self.failed_step())
             .or_else(|| self.overdue_pod())
             .or_else(|| self.vanished_volume())
+            .or_else(|| self.open_by_default())
     }
 
     /// Without its pod, nothing keeps a PVC from being deleted.
@@ -171,6 +172,23 @@ mod tests {
         let message = degraded(&world).message;
         assert!(message.contains("data-demo-1, data-demo-2"), "{message}");
         assert!(message.contains("no majority"), "{message}");
+    }
+
+    #[test]
+    fn a_certificate_of_the_spec_is_judged_by_the_last_report_of_a_pod() {
+        const SPEC: &str = "replicas: 3\ntls: {secretName: mine}";
+        for (expires, expected) in [(1, Some(true)), (i64::from(u32::MAX), None)] {
+            let mut awake = RaftClusterFixture::formed(3);
+            awake.set_spec(SPEC);
+            awake.pod(1).tls.get_or_insert_default().expires = Some(expires);
+            let mut world = RaftClusterFixture::hibernated(SPEC);
+            world.observed.record.certificate_expires = awake.record().certificate_expires;
+            world.observed.record = world.record();
+            assert!(
+                with_value(&world, expected).contains(&CERTIFICATE_EXPIRING),
+                "{expires}"
+            );
+        }
     }
 
     #[test]

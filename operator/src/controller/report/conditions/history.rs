@@ -12,20 +12,25 @@ impl ClusterStatusContext<'_> {
         let state =
             |is, reason, message: &str| StatusConditionValue::new(HISTORY_INCOMPLETE, is, reason, message);
         let mut nodes = self.observed.statuses();
-        let is_wanted = self.desired.retains_all()
-            || nodes.any(|status| status.retain_all || member::replicator_retains_all(status) == Some(true));
+        let is_wanted = self.desired.keeps_history(self.observed)
+            || nodes.any(|status| member::replicator_keeps_history(status) == Some(true));
         if !is_wanted {
-            let message = "spec.replicator.retention.all is not true: old operations are dropped";
+            let message = if self.desired.cluster.spec.replicator.retention.has_cap() {
+                "spec.replicator.retention has a cap: old operations are dropped"
+            } else {
+                "old operations are dropped: the pods have a cap in spec.env or an earlier template, or images that need \
+                 spec.replicator.retention.all"
+            };
             return state(false, "NotRetained", message);
         }
         if let Some((reason, message)) = self.damaged_history() {
             return state(true, reason, &message);
         }
-        let dropping = self.pods_with(|status| !member::retains_all(status));
+        let dropping = self.pods_with(|status| !member::keeps_history(status));
         if !dropping.is_empty() {
             let message = format!(
-                "node or replicator runs without --retain-all, and may drop operations, in {dropping}: set spec.replicator.retention.all, and \
-                 wait for its rollout"
+                "old operations are meant to be kept, but may be dropped in {dropping}: wait for the rollout of spec.replicator.retention and \
+                 spec.image; if none is under way, set spec.replicator.retention.all to true, or to false for a cap"
             );
             return state(true, "SettingsDiffer", &message);
         }
@@ -55,7 +60,7 @@ impl ClusterStatusContext<'_> {
             return state(false, "Complete", "every voter keeps all operations from index 1");
         }
         let message = format!(
-            "the history begins {}: retention.all brings back no earlier operations; to get them, restore an archive that has them",
+            "the history begins {}: earlier operations were dropped, or are older than a restored snapshot; to get them, restore an archive that has them",
             late.join(", ")
         );
         state(true, "OperationsDropped", &message)
@@ -102,7 +107,7 @@ impl ClusterStatusContext<'_> {
         self.first_indexes()?.into_iter().map(|(_, first)| first).max()
     }
 
-    /// The first operation of a retained history that the cluster would lose with the volume of a node.
+    /// The first operation of a history without a cap that the cluster would lose with the volume of a node.
     pub(super) fn history_only_on(&self, node: u32) -> Option<u64> {
         self.desired
             .history_lost_with(self.observed, self.raft, |other| other == node)

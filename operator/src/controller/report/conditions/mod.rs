@@ -1,6 +1,6 @@
 //! Derives the conditions of a cluster.
 
-mod access;
+pub mod access;
 mod archive;
 pub mod availability;
 mod convergence;
@@ -26,7 +26,7 @@ mod tls;
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use raftlog_health::{ClusterHealth, RaftStatusView};
 use raftlog_proto::v1::NodeStatus;
 
@@ -37,6 +37,7 @@ use super::lag::LAG_OPERATIONS;
 use crate::controller::apply::failures::ReconcileFailureTracker;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
+use crate::controller::plan::served_level::FEATURE_LEVEL_TOO_LOW;
 use crate::controller::plan::{ClusterReconcilePlan, DesiredRaftCluster};
 use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::ObservedKubePod;
@@ -133,9 +134,9 @@ impl ClusterStatusContext<'_> {
             return progressing(false, CANNOT_WATCH, message);
         }
         let problem = self.plan.problem.as_ref();
-        if let Some(problem) =
-            problem.filter(|problem| ["RolloutStopped", FIELDS_LOST].contains(&problem.reason))
-        {
+        if let Some(problem) = problem.filter(|problem| {
+            ["RolloutStopped", FIELDS_LOST, FEATURE_LEVEL_TOO_LOW].contains(&problem.reason)
+        }) {
             return progressing(false, problem.reason, &problem.message);
         }
         match (&self.plan.step, &self.plan.waiting_for) {
@@ -153,6 +154,9 @@ impl ClusterStatusContext<'_> {
             }
             (None, None) if self.awaits_access() => {
                 progressing(true, "Waiting", "waits until all pods apply spec.access")
+            }
+            (None, None) if self.awaits_expiry_rules() => {
+                progressing(true, "Waiting", "waits until all pods apply spec.expire")
             }
             (None, None) => progressing(false, "Settled", "there is nothing to do"),
         }

@@ -1,8 +1,12 @@
-//! Condition `VolumeNearlyFull`. Its reason says whether the volume grows, or why it does not.
+//! Condition `VolumeNearlyFull`. Its message has the time that is left, and its reason says whether the volume grows, or why it does not.
+
+use raftlog_health::member;
 
 use super::ClusterStatusContext;
+use crate::controller::plan::growth::GROW_PERCENT;
 use crate::controller::plan::step::ReconcileStep;
 use crate::controller::report::condition::{StatusConditionValue, VOLUME_NEARLY_FULL};
+use crate::controller::report::disks::{self, NEED_LESS_SPACE};
 use crate::controller::view::claim::ObservedVolumeClaim;
 use crate::controller::view::pod::ObservedKubePod;
 use crate::quantity::bytes;
@@ -13,10 +17,10 @@ impl ClusterStatusContext<'_> {
         let short: Vec<_> = pods
             .filter(|(node, pod)| self.is_nearly_full(**node, pod))
             .collect();
-        if let Some((first, _)) = short.first() {
-            let names: Vec<&str> = short.iter().map(|(_, pod)| pod.name.as_str()).collect();
-            let (reason, advice) = self.state_of_growth(self.observed.claims.get(*first));
-            let message = format!("little space is left in {}, and {advice}", names.join(", "));
+        if let Some((first, pod)) = short.first() {
+            let pods: Vec<&ObservedKubePod> = short.iter().map(|(_, pod)| *pod).collect();
+            let (reason, advice) = self.state_of_growth(self.observed.claims.get(*first), pod);
+            let message = format!("{}, and {advice}; {NEED_LESS_SPACE}", disks::shortage(&pods));
             return StatusConditionValue::new(VOLUME_NEARLY_FULL, true, reason, message);
         }
         if self
@@ -37,7 +41,11 @@ impl ClusterStatusContext<'_> {
     }
 
     /// The reason, and the end of the message, for the PVC of a volume that is nearly full.
-    fn state_of_growth(&self, claim: Option<&ObservedVolumeClaim>) -> (&'static str, String) {
+    fn state_of_growth(
+        &self,
+        claim: Option<&ObservedVolumeClaim>,
+        pod: &ObservedKubePod,
+    ) -> (&'static str, String) {
         if let Some(blocker) = self.growth_blocker() {
             return ("CannotGrow", format!("volumes cannot grow: {blocker}"));
         }
@@ -68,6 +76,15 @@ impl ClusterStatusContext<'_> {
                 "AtMaxSize",
                 format!("volumes may not grow beyond {max_size}: raise spec.storage.maxSize"),
             );
+        }
+        let is_early = pod.node.as_ref().is_some_and(|status| {
+            !status.disk_full && member::disk_percent(status).is_some_and(|used| used < GROW_PERCENT)
+        });
+        if is_early {
+            let advice = format!(
+                "volumes grow once {GROW_PERCENT} % are in use, up to the {max_size} of spec.storage.maxSize"
+            );
+            return ("GrowsLater", advice);
         }
         let advice = "no larger volume is requested: check that the cluster is neither paused nor stalled, that the node runs, and that \
                       its file system has the size of its PVC";

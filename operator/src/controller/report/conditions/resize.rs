@@ -13,6 +13,8 @@ use crate::controller::view::claim::{ObservedVolumeClaim, VolumeGrowthRejection}
 use crate::quantity::bytes;
 
 const RESIZE_UNSUPPORTED: &str = "StorageResizeUnsupported";
+/// A part of the API server's message if it cannot lower the request of a PVC.
+const LOWERING_REFUSED: &str = "can not be less than previous value";
 
 impl ClusterStatusContext<'_> {
     /// The size of the smallest volume of a wanted pod.
@@ -81,6 +83,13 @@ impl ClusterStatusContext<'_> {
         if failure.growth_rejection() != Some(VolumeGrowthRejection::Policy) {
             return failure.message.clone();
         }
+        if failure.message.contains(LOWERING_REFUSED) {
+            return format!(
+                "{}; before Kubernetes 1.32, a lower request needs the feature gate RecoverVolumeExpansionFailure{}",
+                failure.message,
+                self.revert_advice()
+            );
+        }
         format!(
             "{}; change the quota, LimitRange, policy or RBAC role that refuses it, and the operator retries{}",
             failure.message,
@@ -118,16 +127,25 @@ impl ClusterStatusContext<'_> {
         ))
     }
 
-    /// A resize that the driver reports as infeasible, unless the spec no longer asks for it.
+    /// A file system that fails to grow, or a size that the provider refuses and the spec still asks for.
     fn infeasible_growth(&self) -> Option<String> {
         let limit = bytes(self.desired.size_limit());
         self.wanted_claims().find_map(|claim| {
-            let error = claim.infeasible().filter(|_| claim.capacity_bytes() < limit)?;
+            let error = &claim.infeasible()?.text;
+            if claim.is_stuck() {
+                let replace = self.next_replacement().map(|next| format!("; or {next}"));
+                return Some(format!(
+                    "the file system of PVC {} does not grow ({error}), and a lower size does not undo the resize: correct that cause and \
+                     restart its pod{}",
+                    claim.name,
+                    replace.unwrap_or_default()
+                ));
+            }
+            let size = claim.size.as_deref().filter(|_| claim.capacity_bytes() < limit)?;
             Some(format!(
-                "the provider cannot give PVC {} the size {} ({error}): lower spec.storage.size and any maxSize to a size that it \
-                 supports, and the operator requests that{}",
+                "the provider cannot give PVC {} the size {size} ({error}): if that error is temporary, wait for the driver's next \
+                 attempt; otherwise lower spec.storage.size and any maxSize to a size that it supports, and the operator requests that{}",
                 claim.name,
-                claim.size.as_deref()?,
                 self.revert_advice()
             ))
         })
@@ -176,7 +194,7 @@ impl ClusterStatusContext<'_> {
         let mut unfit: Vec<_> = self
             .wanted_pods()
             .filter_map(|(node, pod)| Some((node, pod?, self.observed.claims.get(&node)?)))
-            .filter(|(.., claim)| self.needs_other_class(claim) || cannot_grow(claim))
+            .filter(|(.., claim)| self.needs_other_class(claim) || cannot_grow(claim) || claim.is_stuck())
             .collect();
         if unfit.is_empty() {
             return None;

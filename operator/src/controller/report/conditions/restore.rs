@@ -80,7 +80,7 @@ impl ClusterStatusContext<'_> {
         }
         if restored.owner.is_empty() {
             let message = format!(
-                "the cluster began with {url}, but version 0.2.0 has kept no record of an erasure, so it may have the data: read the \
+                "the cluster began with {url}, but has no record of an erasure, so it may have the data: read the \
                  operations of spec.bootstrap.archive.erase to find out"
             );
             return Some(StatusConditionValue::unknown(RESTORED, "NotRecorded", message));
@@ -115,7 +115,7 @@ impl ClusterStatusContext<'_> {
             .fields
             .as_ref()
             .and_then(|fields| fields.restored.as_ref());
-        let restored = copy.unwrap_or(recorded);
+        let restored = copy.filter(|_| recorded.owner.is_empty()).unwrap_or(recorded);
         if let Some(unconfirmed) = self.unconfirmed_erasure(url, restored) {
             return unconfirmed;
         }
@@ -165,17 +165,8 @@ impl ClusterStatusContext<'_> {
             RestoreContainerOutcome::Restored(_) | RestoreContainerOutcome::Skipped => return None,
         };
         let name = &pod.name;
-        let image = if bootstrap::ignored_expiry(self.desired.cluster).is_some() {
-            ". ignoreExpiry needs a spec.image.node of version 0.5.0 or later"
-        } else if bootstrap::ignored_erasures(self.desired.cluster).is_some() {
-            ". ignoreErasures needs a spec.image.node of version 0.4.0 or later"
-        } else if bootstrap::erasure(self.desired.cluster).is_some() {
-            ". erase needs a spec.image.node of version 0.3.0 or later"
-        } else {
-            ""
-        };
         Some(format!(
-            "pod {name}: container restore: {line}; correct spec.bootstrap, or its Secret{image}"
+            "pod {name}: container restore: {line}; correct spec.bootstrap, or its Secret"
         ))
     }
 

@@ -6,9 +6,7 @@ use raftlog_proto::v1::NodeStatus;
 
 use super::{ClusterStatusContext, degraded_by};
 use crate::controller::report::condition::StatusConditionValue;
-use crate::controller::report::disks::{self, DISK_FILLING};
-
-use crate::text::excerpt;
+use crate::controller::report::disks::{self, DISK_FILLING, NEED_LESS_SPACE};
 
 /// Reason: disks are full.
 pub const DISK_FULL: &str = "DiskFull";
@@ -62,7 +60,7 @@ impl ClusterStatusContext<'_> {
 
     fn full_disks(&self) -> String {
         let pods = self.pods_with(|status| member::space_shortage(status) == Some(MemberSpaceShortage::Disk));
-        match (self.next_replacement(), self.growth_blocker()) {
+        let growth = match (self.next_replacement(), self.growth_blocker()) {
             (Some(next), _) => format!(
                 "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
             ),
@@ -78,7 +76,8 @@ impl ClusterStatusContext<'_> {
                 "the disk is full in {pods}: raise spec.storage.size, or delete other files on the volume; if volumes cannot grow, raise \
                  it all the same, and this message says how to replace them"
             ),
-        }
+        };
+        format!("{growth}; {NEED_LESS_SPACE}")
     }
 
     fn full_logs(&self) -> String {
@@ -92,11 +91,11 @@ impl ClusterStatusContext<'_> {
     pub(super) fn failing_snapshots(&self) -> Option<StatusConditionValue> {
         self.observed.responding().find_map(|(pod, status)| {
             let failure = status.snapshot_failure.as_ref();
-            let failure = failure.filter(|failure| failure.attempts >= SNAPSHOT_ATTEMPTS_MIN)?;
+            failure.filter(|failure| failure.attempts >= SNAPSHOT_ATTEMPTS_MIN)?;
             let message = format!(
-                "the node of {} gets no new snapshots, without which its log grows until it is full: {}",
-                pod.name,
-                excerpt(&failure.message)
+                "the node of {0} gets no new snapshots, without which its log grows until it is full: run kubectl logs {0} --container \
+                 node for the error",
+                pod.name
             );
             Some(degraded_by(SNAPSHOTS_FAIL, message))
         })
@@ -106,7 +105,15 @@ impl ClusterStatusContext<'_> {
     pub(super) fn filling_disks(&self) -> Option<StatusConditionValue> {
         let filling = self.disks.iter().filter(|(_, disk)| disk.filling);
         let pods = filling.filter_map(|(node, _)| self.observed.pods.get(node));
-        let message = disks::warning(pods.map(|pod| pod.name.as_str()))?;
+        let pods: Vec<_> = pods.collect();
+        if pods.is_empty() {
+            return None;
+        }
+        let message = format!(
+            "{}: raise spec.storage.size in time, as a cluster accepts no submissions once the disks of a majority are full; \
+             {NEED_LESS_SPACE}. VolumeNearlyFull says whether the volume grows by itself",
+            disks::shortage(&pods)
+        );
         Some(StatusConditionValue::new(
             "Degraded",
             false,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use raftlog_client::{ResultComparison, ResultDifference};
 use raftlog_proto::v1::{
     ExecutorFailure, ExecutorStatus, FeatureLevelWait, FeatureLevelWaitKind, ReplicatorStatus, Role,
@@ -24,7 +24,7 @@ use crate::controller::report::disks;
 use crate::controller::report::executors::FailingExecutors;
 use crate::controller::report::findings::HealthFindingTracker;
 use crate::controller::report::missing_nodes::MissingNodeTracker;
-use crate::controller::view::claim::LostKubeNode;
+use crate::controller::view::claim::{LostKubeNode, VolumeResizeStage};
 use crate::controller::view::container::PodProblem;
 use crate::controller::view::memory::OomKill;
 use crate::controller::view::raft::{observations, raft_of};
@@ -412,7 +412,29 @@ fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
 }
 
 #[test]
-fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
+fn a_forecast_is_reported_early_with_the_time_and_the_remedies() {
+    let mut world = ready_fixture(3);
+    world.forecast(2, 5 * 3_600);
+    let find = |world: &RaftClusterFixture, kind| find(world, &ReconcileFailureTracker::default(), kind);
+    for (kind, is_true) in [("VolumeNearlyFull", true), ("Degraded", false)] {
+        let state = find(&world, kind);
+        assert_eq!(state.is_true, Some(is_true), "{state:?}");
+        for part in [
+            "within 6 hours in demo-1",
+            "spec.storage.size",
+            "spec.expire",
+            "spec.replicator.retention",
+        ] {
+            assert!(state.message.contains(part), "{state:?}");
+        }
+    }
+    assert!(true_conditions(&world).contains(&"Ready"));
+    world.set_spec("storage: {maxSize: 8Gi}");
+    assert_eq!(find(&world, "VolumeNearlyFull").reason, "GrowsLater");
+}
+
+#[test]
+fn snapshots_that_fail_repeatedly_are_reported_without_their_error() {
     let mut world = ready_fixture(3);
     for (attempts, reason) in [(2, "Fine"), (3, "SnapshotsFail")] {
         world.status(2, |status| {
@@ -423,8 +445,13 @@ fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
         });
         let degraded = find(&world, &ReconcileFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, reason, "{attempts}");
-        let has_cause = degraded.message.contains("UNIMPLEMENTED");
-        assert_eq!(has_cause, attempts == 3, "{}", degraded.message);
+        let names_log = degraded.message.contains("kubectl logs demo-1 --container node");
+        assert_eq!(names_log, attempts == 3, "{}", degraded.message);
+        assert!(
+            !degraded.message.contains("UNIMPLEMENTED"),
+            "{}",
+            degraded.message
+        );
     }
 }
 
@@ -647,6 +674,28 @@ fn a_resize_that_the_driver_has_given_up_is_not_called_growing() {
         let reason = |kind| find(&world, &ReconcileFailureTracker::default(), kind).reason;
         assert_eq!(reason("StorageResizeUnsupported"), resize, "{size} {request}");
         assert_eq!(reason("VolumeNearlyFull"), nearly_full, "{size} {request}");
+    }
+}
+
+#[test]
+fn a_lower_size_does_not_hide_a_file_system_that_fails_to_grow() {
+    for (size, request) in [("4Gi", "4Gi"), ("2Gi", "2Gi"), ("1Gi", "4Gi")] {
+        let mut world = ready_fixture(1);
+        world.set_spec(&format!("replicas: 1\nstorage: {{size: {size}}}"));
+        world.size_claims(request, "1Gi");
+        world.fail_resize(1, "4Gi");
+        world.claim(1).resize_error.as_mut().unwrap().stage = VolumeResizeStage::FileSystem;
+        let found = find(
+            &world,
+            &ReconcileFailureTracker::default(),
+            "StorageResizeUnsupported",
+        );
+        assert_eq!(
+            (found.is_true, &*found.reason),
+            (Some(true), "Infeasible"),
+            "{size}"
+        );
+        assert!(found.message.contains("new volumes one at a time"), "{found:?}");
     }
 }
 
@@ -1179,7 +1228,6 @@ fn access_counts_as_restricted_once_all_nodes_apply_the_rules() {
     for (applied, is, expected) in [
         (AccessRulesRolloutState::NotApplied, Some(false), "Unconfirmed"),
         (AccessRulesRolloutState::Unresponsive, None, "Unconfirmed"),
-        (AccessRulesRolloutState::Unreported, None, "RulesApply"),
         (AccessRulesRolloutState::Applied, Some(true), "RulesApply"),
     ] {
         world.observed.access = [(1, AccessRulesRolloutState::Applied), (2, applied)].into();
@@ -1191,6 +1239,50 @@ fn access_counts_as_restricted_once_all_nodes_apply_the_rules() {
     }
     world.set_spec("access: {anonymous: [admin]}");
     assert_eq!(reason(&world), "NoRules");
+}
+
+#[test]
+fn a_cluster_that_was_found_open_is_degraded_until_the_advice_is_followed() {
+    let failures = ReconcileFailureTracker::default();
+    for mut world in [ready_fixture(3), RaftClusterFixture::hibernated("replicas: 3")] {
+        world.certificates_by_default = true;
+        world.complete_access();
+        let degraded = find(&world, &failures, "Degraded");
+        assert_eq!(
+            (degraded.is_true, &degraded.reason[..]),
+            (Some(true), "OpenByDefault")
+        );
+        assert_eq!(find(&world, &failures, STALLED).is_true, Some(false));
+        let (_, advice) = degraded.message.rsplit_once(" write ").unwrap();
+        assert_eq!(
+            advice,
+            "access: {anonymous: [], rules: [{who: {serviceAccount: shop/*}, may: [submit, read, consume]}]}"
+        );
+        world.set_spec(advice);
+        world.complete_access();
+        assert_ne!(find(&world, &failures, "Degraded").reason, "OpenByDefault");
+    }
+    let mut world = ready_fixture(3);
+    world.complete_access();
+    assert_eq!(find(&world, &failures, "Ready").is_true, Some(true));
+    let unrestricted = find(&world, &failures, ACCESS_UNRESTRICTED).message;
+    assert!(unrestricted.ends_with("write access: {anonymous: [submit, read, consume]}"));
+    world.status(2, |status| status.security_problem = "the key is missing".into());
+    assert_eq!(find(&world, &failures, "Degraded").reason, "CertificateUnusable");
+}
+
+#[test]
+fn no_group_is_advised_or_confirmed_for_an_image_that_knows_none() {
+    let failures = ReconcileFailureTracker::default();
+    let mut world = ready_fixture(3);
+    world.certificates_by_default = true;
+    world.status(1, |status| status.feature_level_max = 6);
+    let advice = find(&world, &failures, ACCESS_UNRESTRICTED).message;
+    assert!(advice.contains("shop/NAME") && !advice.contains('*'), "{advice}");
+    world.set_spec("access: {anonymous: [], rules: [{who: {serviceAccount: shop/*}, may: [read]}]}");
+    world.observed.access = [(1, AccessRulesRolloutState::Applied)].into();
+    let applied = find(&world, &failures, ACCESS_APPLIED).message;
+    assert!(applied.contains("shop/* admits nobody"), "{applied}");
 }
 
 #[test]
@@ -1243,12 +1335,12 @@ fn the_reason_for_a_pending_feature_level_is_reported() {
     let mut world = ready_fixture(3);
     for node in 1..=3 {
         world.status(node, |status| {
-            status.feature_level = 1;
-            status.feature_level_max = 1;
+            status.feature_level = 6;
+            status.feature_level_max = 6;
         });
     }
     assert_eq!(pending(&world).is_true, Some(false));
-    world.status(3, |status| status.feature_level_max = 3);
+    world.status(3, |status| status.feature_level_max = 7);
     world.observed.record = world.record();
     let state = pending(&world);
     assert!(
@@ -1267,7 +1359,12 @@ fn the_reason_for_a_pending_feature_level_is_reported() {
             "demo-1 does not answer",
         ),
         (FeatureLevelWaitKind::Delay.into(), "Delay", "within 10 min"),
-        (99, "HeldBack", "level 1: a later reason"),
+        (
+            FeatureLevelWaitKind::Command.into(),
+            "AwaitsCommand",
+            "level 6: it waits for raftctl feature-level raise",
+        ),
+        (99, "HeldBack", "level 6: a later reason"),
     ] {
         world.status(1, |status| {
             status.feature_level_wait = Some(FeatureLevelWait {
@@ -1292,6 +1389,35 @@ fn the_reason_for_a_pending_feature_level_is_reported() {
 }
 
 #[test]
+fn a_cluster_below_level_six_is_ready_and_is_told_to_raise_the_level() {
+    for (level, is_told) in [(5, true), (6, false)] {
+        let mut world = ready_fixture(3);
+        for node in 1..=3 {
+            world.status(node, |status| {
+                status.feature_level = level;
+                status.feature_level_max = 6;
+            });
+        }
+        world.status(1, |status| {
+            let wait = status.feature_level_wait.get_or_insert_default();
+            wait.set_kind(FeatureLevelWaitKind::Command);
+        });
+        world.observed.record = world.record();
+        let pending = find(&world, &ReconcileFailureTracker::default(), "FeatureLevelPending");
+        assert_eq!(
+            pending.message.contains("serve only from level 6"),
+            is_told,
+            "{pending:?}"
+        );
+        let conditions = true_conditions(&world);
+        assert!(
+            conditions.contains(&"Ready") && !conditions.contains(&"Degraded"),
+            "{conditions:?}"
+        );
+    }
+}
+
+#[test]
 fn members_that_lack_history_or_drop_it_are_reported() {
     let cases: [(ConditionFixtureEdit, _, _, _); 6] = [
         (|_| {}, Some(false), "Complete", "from index 1"),
@@ -1311,7 +1437,7 @@ fn members_that_lack_history_or_drop_it_are_reported() {
             |world| {
                 world.status(2, |status| {
                     let replicator = status.replicator.as_mut().unwrap();
-                    replicator.feature_level_max = 3;
+                    replicator.feature_level_max = 7;
                     replicator.retain_all = false;
                 });
             },
@@ -1329,7 +1455,6 @@ fn members_that_lack_history_or_drop_it_are_reported() {
     ];
     for (change, is, reason, part) in cases {
         let mut world = ready_fixture(3);
-        world.set_spec("replicator: {retention: {all: true}}");
         for node in 1..=3 {
             world.retain_from(node, 1);
         }
@@ -1444,6 +1569,7 @@ fn submissions_need_space_on_the_leader_and_on_a_majority() {
             "a follower's log while two others do not keep up",
             |world| {
                 world.status(2, |status| status.log_full = true);
+                world.status(1, |status| status.lacks_room = true);
                 for progress in &mut world.leader().unwrap().progress {
                     progress.caught_up = progress.node < 4;
                 }

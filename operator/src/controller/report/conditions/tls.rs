@@ -1,13 +1,11 @@
-//! Conditions `CertificateExpiring` and `AccessUnrestricted`, and certificates or access rules that a node cannot use.
+//! Condition `CertificateExpiring`, and certificates or access rules that a node cannot use.
+
+use k8s_openapi::jiff::Timestamp;
 
 use super::{ClusterStatusContext, degraded_by};
 use crate::ca::UnixSeconds;
 use crate::ca::certificate::DAY;
-use crate::controller::observe::access::AccessRulesRolloutState;
-use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, StatusConditionValue};
-
-use crate::crd::access::PermissionSpec;
-use crate::resources::access::anonymous;
+use crate::controller::report::condition::{CERTIFICATE_EXPIRING, StatusConditionValue};
 use crate::resources::meta::RENEW;
 use crate::text::excerpt;
 
@@ -48,8 +46,10 @@ impl ClusterStatusContext<'_> {
             let mut pods = self.observed.pods.values();
             let pod = pods.find(|pod| pod.tls.as_ref().is_some_and(|tls| expires_soon(tls.expires)));
             let Some(pod) = pod else {
-                let message = "no certificate of the operator expires within 30 days";
-                return StatusConditionValue::new(CERTIFICATE_EXPIRING, false, "NoneExpires", message);
+                return self.unreported_certificate(until).unwrap_or_else(|| {
+                    let message = "no certificate of the operator expires within 30 days";
+                    StatusConditionValue::new(CERTIFICATE_EXPIRING, false, "NoneExpires", message)
+                });
             };
             format!(
                 "the certificate in use by pod {0} expires within 30 days: run kubectl logs {0} --container node to see why \
@@ -60,42 +60,33 @@ impl ClusterStatusContext<'_> {
         StatusConditionValue::new(CERTIFICATE_EXPIRING, true, "ExpiresSoon", message)
     }
 
-    pub(super) fn access_unrestricted(&self) -> StatusConditionValue {
-        let unrestricted =
-            |is, reason, message: String| StatusConditionValue::new(ACCESS_UNRESTRICTED, is, reason, message);
-        let set = self.observed.stateful_set.as_ref();
-        if !set.is_some_and(|set| set.has_certificates)
-            || anonymous(self.desired.cluster).contains(&PermissionSpec::Admin)
-        {
-            let message = "every client that reaches the cluster may do everything: name the permissions of clients in spec.access";
-            return unrestricted(true, "NoRules", message.into());
+    /// The condition while no pod reports on the certificate of the spec, as in a hibernation. Only pods read its Secret.
+    fn unreported_certificate(&self, until: UnixSeconds) -> Option<StatusConditionValue> {
+        let secret = &self.desired.cluster.spec.tls.as_ref()?.secret_name;
+        if secret.is_empty() || self.observed.pods.values().any(|pod| pod.tls.is_some()) {
+            return None;
         }
-        let mut pods = self.observed.pods.values().filter(|pod| pod.node.is_some());
-        let ignores = pods.find(|pod| !pod.tls.as_ref().is_some_and(|tls| tls.has_rules));
-        match ignores {
-            Some(pod) => unrestricted(
-                true,
-                "NotApplied",
-                format!(
-                    "pod {} does not apply spec.access yet: its image may be too old",
-                    pod.name
-                ),
-            ),
-            None if self.access_applied().is_true != Some(true) => unrestricted(
-                false,
-                // Released images never confirm which rules they apply. They keep the reason `RulesApply`, because scripts wait for it.
-                if self.observed.access.values().min() == Some(&AccessRulesRolloutState::Unreported) {
-                    "RulesApply"
-                } else {
-                    "Unconfirmed"
-                },
-                "clients are restricted, but possibly by earlier rules: see AccessApplied".into(),
-            ),
-            None => unrestricted(
-                false,
-                "RulesApply",
-                "clients have the permissions of spec.access".into(),
-            ),
-        }
+        let last = self.observed.record.certificate_expires;
+        let Some(end) = last
+            .filter(|end| *end <= until)
+            .and_then(|end| Timestamp::from_second(end).ok())
+        else {
+            let message = format!("no pod runs that could check the certificate in Secret {secret}");
+            return Some(StatusConditionValue::unknown(
+                CERTIFICATE_EXPIRING,
+                "NotReported",
+                message,
+            ));
+        };
+        let message = format!(
+            "the certificate that pods have used last is valid only until {end}: renew that in Secret {secret}, which is checked when a \
+             pod runs again"
+        );
+        Some(StatusConditionValue::new(
+            CERTIFICATE_EXPIRING,
+            true,
+            "ExpiresSoon",
+            message,
+        ))
     }
 }

@@ -17,7 +17,7 @@ from raftlog.v1 import raft_pb2 as raftlog_dot_v1_dot_raft__pb2
 from raftlog.v1 import status_pb2 as raftlog_dot_v1_dot_status__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftlog/v1/cluster.proto\x12\nraftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\x1a\x15raftlog/v1/raft.proto\x1a\x17raftlog/v1/status.proto\"T\n\x18\x41\x63\x63\x65ptHistoryLossRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x06\x12\x14\n\x0clost_members\x18\x02 \x03(\x06\x12\x0f\n\x07\x64ry_run\x18\x03 \x01(\x08\"N\n\x19\x41\x63\x63\x65ptHistoryLossResponse\x12\x1c\n\x14previous_first_index\x18\x01 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\"\xa8\x01\n\x16\x45xportConsumersRequest\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x14 \x01(\r\x12\x1b\n\x0eknown_revision\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\x10\n\x08next_key\x18\n \x01(\x0c\x12\x15\n\x08revision\x18\x0b \x01(\x04H\x01\x88\x01\x01\x42\x11\n\x0f_known_revisionB\x0b\n\t_revision\"\x88\x01\n\x17\x45xportConsumersResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x03 \x01(\x04\x12\x11\n\tconsumers\x18\x04 \x03(\x0c\x12\x10\n\x08next_key\x18\n \x01(\x0c\x12\x0c\n\x04more\x18\x05 \x01(\x08\"^\n\x10\x42ootstrapRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12#\n\x07members\x18\x02 \x03(\x0b\x32\x12.raftlog.v1.Member\x12\x11\n\tto_member\x18\x03 \x01(\x06\"\x13\n\x11\x42ootstrapResponse\")\n\x19TransferLeadershipRequest\x12\x0c\n\x04node\x18\x01 \x01(\r\"N\n\x1aTransferLeadershipResponse\x12\"\n\x06leader\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Leader\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\x82\x01\n\x17\x43hangeMembershipRequest\x12\x18\n\x10\x65xpected_version\x18\x01 \x01(\x04\x12-\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x1c.raftlog.v1.MembershipChange\x12\r\n\x05\x66orce\x18\x03 \x01(\x08\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\"~\n\x10MembershipChange\x12)\n\x0b\x61\x64\x64_learner\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.MemberH\x00\x12\x11\n\x07promote\x18\x02 \x01(\x06H\x00\x12\x10\n\x06\x64\x65mote\x18\x03 \x01(\x06H\x00\x12\x10\n\x06remove\x18\x04 \x01(\x06H\x00\x42\x08\n\x06\x63hange\"L\n\x18\x43hangeMembershipResponse\x12\x30\n\rconfiguration\x18\x01 \x01(\x0b\x32\x19.raftlog.v1.Configuration\"\x15\n\x13TakeSnapshotRequest\"\xaf\x01\n\x14TakeSnapshotResponse\x12.\n\x08snapshot\x18\x01 \x01(\x0b\x32\x1c.raftlog.v1.SnapshotManifest\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\x12\x17\n\x0f\x61ttributes_hash\x18\x05 \x01(\x06\x12\x1b\n\x13\x63\x61ught_up_consumers\x18\x06 \x03(\t\"N\n\x17\x44ownloadSnapshotRequest\x12\x16\n\x0elast_log_index\x18\x01 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x02 \x01(\x07\x12\x0e\n\x06offset\x18\x03 \x01(\x04\"8\n\x18\x44ownloadSnapshotResponse\x12\x0e\n\x06offset\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\";\n\x12WatchStatusRequest\x12%\n\x1dminimum_interval_milliseconds\x18\x01 \x01(\x04\"=\n\x13WatchStatusResponse\x12&\n\x06status\x18\x01 \x01(\x0b\x32\x16.raftlog.v1.NodeStatus\"\x1a\n\x18RaiseFeatureLevelRequest\"B\n\x19RaiseFeatureLevelResponse\x12\x16\n\x0eprevious_level\x18\x01 \x01(\r\x12\r\n\x05level\x18\x02 \x01(\r2\xe9\x07\n\x07\x43luster\x12H\n\tBootstrap\x12\x1c.raftlog.v1.BootstrapRequest\x1a\x1d.raftlog.v1.BootstrapResponse\x12\x63\n\x12TransferLeadership\x12%.raftlog.v1.TransferLeadershipRequest\x1a&.raftlog.v1.TransferLeadershipResponse\x12]\n\x10\x43hangeMembership\x12#.raftlog.v1.ChangeMembershipRequest\x1a$.raftlog.v1.ChangeMembershipResponse\x12Q\n\x0cTakeSnapshot\x12\x1f.raftlog.v1.TakeSnapshotRequest\x1a .raftlog.v1.TakeSnapshotResponse\x12_\n\x10\x44ownloadSnapshot\x12#.raftlog.v1.DownloadSnapshotRequest\x1a$.raftlog.v1.DownloadSnapshotResponse0\x01\x12P\n\x0bWatchStatus\x12\x1e.raftlog.v1.WatchStatusRequest\x1a\x1f.raftlog.v1.WatchStatusResponse0\x01\x12`\n\x11RaiseFeatureLevel\x12$.raftlog.v1.RaiseFeatureLevelRequest\x1a%.raftlog.v1.RaiseFeatureLevelResponse\x12K\n\nListParked\x12\x1d.raftlog.v1.ListParkedRequest\x1a\x1e.raftlog.v1.ListParkedResponse\x12]\n\x10\x43ontrolExecution\x12#.raftlog.v1.ControlExecutionRequest\x1a$.raftlog.v1.ControlExecutionResponse\x12Z\n\x0f\x45xportConsumers\x12\".raftlog.v1.ExportConsumersRequest\x1a#.raftlog.v1.ExportConsumersResponse\x12`\n\x11\x41\x63\x63\x65ptHistoryLoss\x12$.raftlog.v1.AcceptHistoryLossRequest\x1a%.raftlog.v1.AcceptHistoryLossResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftlog/v1/cluster.proto\x12\nraftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\x1a\x15raftlog/v1/raft.proto\x1a\x17raftlog/v1/status.proto\"T\n\x18\x41\x63\x63\x65ptHistoryLossRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x06\x12\x14\n\x0clost_members\x18\x02 \x03(\x06\x12\x0f\n\x07\x64ry_run\x18\x03 \x01(\x08\"N\n\x19\x41\x63\x63\x65ptHistoryLossResponse\x12\x1c\n\x14previous_first_index\x18\x01 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\"\xb9\x01\n\x16\x45xportConsumersRequest\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x14 \x01(\r\x12\x1b\n\x0eknown_revision\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\x10\n\x08next_key\x18\n \x01(\x0c\x12\x15\n\x08revision\x18\x0b \x01(\x04H\x01\x88\x01\x01\x12\x0f\n\x07\x61rchive\x18\x15 \x01(\tB\x11\n\x0f_known_revisionB\x0b\n\t_revision\"\x88\x01\n\x17\x45xportConsumersResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x03 \x01(\x04\x12\x11\n\tconsumers\x18\x04 \x03(\x0c\x12\x10\n\x08next_key\x18\n \x01(\x0c\x12\x0c\n\x04more\x18\x05 \x01(\x08\"^\n\x10\x42ootstrapRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12#\n\x07members\x18\x02 \x03(\x0b\x32\x12.raftlog.v1.Member\x12\x11\n\tto_member\x18\x03 \x01(\x06\"\x13\n\x11\x42ootstrapResponse\")\n\x19TransferLeadershipRequest\x12\x0c\n\x04node\x18\x01 \x01(\r\"N\n\x1aTransferLeadershipResponse\x12\"\n\x06leader\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Leader\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\x82\x01\n\x17\x43hangeMembershipRequest\x12\x18\n\x10\x65xpected_version\x18\x01 \x01(\x04\x12-\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x1c.raftlog.v1.MembershipChange\x12\r\n\x05\x66orce\x18\x03 \x01(\x08\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\"~\n\x10MembershipChange\x12)\n\x0b\x61\x64\x64_learner\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.MemberH\x00\x12\x11\n\x07promote\x18\x02 \x01(\x06H\x00\x12\x10\n\x06\x64\x65mote\x18\x03 \x01(\x06H\x00\x12\x10\n\x06remove\x18\x04 \x01(\x06H\x00\x42\x08\n\x06\x63hange\"L\n\x18\x43hangeMembershipResponse\x12\x30\n\rconfiguration\x18\x01 \x01(\x0b\x32\x19.raftlog.v1.Configuration\"\x15\n\x13TakeSnapshotRequest\"\xaf\x01\n\x14TakeSnapshotResponse\x12.\n\x08snapshot\x18\x01 \x01(\x0b\x32\x1c.raftlog.v1.SnapshotManifest\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\x12\x17\n\x0f\x61ttributes_hash\x18\x05 \x01(\x06\x12\x1b\n\x13\x63\x61ught_up_consumers\x18\x06 \x03(\t\"N\n\x17\x44ownloadSnapshotRequest\x12\x16\n\x0elast_log_index\x18\x01 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x02 \x01(\x07\x12\x0e\n\x06offset\x18\x03 \x01(\x04\"8\n\x18\x44ownloadSnapshotResponse\x12\x0e\n\x06offset\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\";\n\x12WatchStatusRequest\x12%\n\x1dminimum_interval_milliseconds\x18\x01 \x01(\x04\"=\n\x13WatchStatusResponse\x12&\n\x06status\x18\x01 \x01(\x0b\x32\x16.raftlog.v1.NodeStatus\"\x1a\n\x18RaiseFeatureLevelRequest\"B\n\x19RaiseFeatureLevelResponse\x12\x16\n\x0eprevious_level\x18\x01 \x01(\r\x12\r\n\x05level\x18\x02 \x01(\r2\xe9\x07\n\x07\x43luster\x12H\n\tBootstrap\x12\x1c.raftlog.v1.BootstrapRequest\x1a\x1d.raftlog.v1.BootstrapResponse\x12\x63\n\x12TransferLeadership\x12%.raftlog.v1.TransferLeadershipRequest\x1a&.raftlog.v1.TransferLeadershipResponse\x12]\n\x10\x43hangeMembership\x12#.raftlog.v1.ChangeMembershipRequest\x1a$.raftlog.v1.ChangeMembershipResponse\x12Q\n\x0cTakeSnapshot\x12\x1f.raftlog.v1.TakeSnapshotRequest\x1a .raftlog.v1.TakeSnapshotResponse\x12_\n\x10\x44ownloadSnapshot\x12#.raftlog.v1.DownloadSnapshotRequest\x1a$.raftlog.v1.DownloadSnapshotResponse0\x01\x12P\n\x0bWatchStatus\x12\x1e.raftlog.v1.WatchStatusRequest\x1a\x1f.raftlog.v1.WatchStatusResponse0\x01\x12`\n\x11RaiseFeatureLevel\x12$.raftlog.v1.RaiseFeatureLevelRequest\x1a%.raftlog.v1.RaiseFeatureLevelResponse\x12K\n\nListParked\x12\x1d.raftlog.v1.ListParkedRequest\x1a\x1e.raftlog.v1.ListParkedResponse\x12]\n\x10\x43ontrolExecution\x12#.raftlog.v1.ControlExecutionRequest\x1a$.raftlog.v1.ControlExecutionResponse\x12Z\n\x0f\x45xportConsumers\x12\".raftlog.v1.ExportConsumersRequest\x1a#.raftlog.v1.ExportConsumersResponse\x12`\n\x11\x41\x63\x63\x65ptHistoryLoss\x12$.raftlog.v1.AcceptHistoryLossRequest\x1a%.raftlog.v1.AcceptHistoryLossResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.cluster_pb2', globals())
@@ -30,39 +30,39 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _ACCEPTHISTORYLOSSRESPONSE._serialized_start=226
   _ACCEPTHISTORYLOSSRESPONSE._serialized_end=304
   _EXPORTCONSUMERSREQUEST._serialized_start=307
-  _EXPORTCONSUMERSREQUEST._serialized_end=475
-  _EXPORTCONSUMERSRESPONSE._serialized_start=478
-  _EXPORTCONSUMERSRESPONSE._serialized_end=614
-  _BOOTSTRAPREQUEST._serialized_start=616
-  _BOOTSTRAPREQUEST._serialized_end=710
-  _BOOTSTRAPRESPONSE._serialized_start=712
-  _BOOTSTRAPRESPONSE._serialized_end=731
-  _TRANSFERLEADERSHIPREQUEST._serialized_start=733
-  _TRANSFERLEADERSHIPREQUEST._serialized_end=774
-  _TRANSFERLEADERSHIPRESPONSE._serialized_start=776
-  _TRANSFERLEADERSHIPRESPONSE._serialized_end=854
-  _CHANGEMEMBERSHIPREQUEST._serialized_start=857
-  _CHANGEMEMBERSHIPREQUEST._serialized_end=987
-  _MEMBERSHIPCHANGE._serialized_start=989
-  _MEMBERSHIPCHANGE._serialized_end=1115
-  _CHANGEMEMBERSHIPRESPONSE._serialized_start=1117
-  _CHANGEMEMBERSHIPRESPONSE._serialized_end=1193
-  _TAKESNAPSHOTREQUEST._serialized_start=1195
-  _TAKESNAPSHOTREQUEST._serialized_end=1216
-  _TAKESNAPSHOTRESPONSE._serialized_start=1219
-  _TAKESNAPSHOTRESPONSE._serialized_end=1394
-  _DOWNLOADSNAPSHOTREQUEST._serialized_start=1396
-  _DOWNLOADSNAPSHOTREQUEST._serialized_end=1474
-  _DOWNLOADSNAPSHOTRESPONSE._serialized_start=1476
-  _DOWNLOADSNAPSHOTRESPONSE._serialized_end=1532
-  _WATCHSTATUSREQUEST._serialized_start=1534
-  _WATCHSTATUSREQUEST._serialized_end=1593
-  _WATCHSTATUSRESPONSE._serialized_start=1595
-  _WATCHSTATUSRESPONSE._serialized_end=1656
-  _RAISEFEATURELEVELREQUEST._serialized_start=1658
-  _RAISEFEATURELEVELREQUEST._serialized_end=1684
-  _RAISEFEATURELEVELRESPONSE._serialized_start=1686
-  _RAISEFEATURELEVELRESPONSE._serialized_end=1752
-  _CLUSTER._serialized_start=1755
-  _CLUSTER._serialized_end=2756
+  _EXPORTCONSUMERSREQUEST._serialized_end=492
+  _EXPORTCONSUMERSRESPONSE._serialized_start=495
+  _EXPORTCONSUMERSRESPONSE._serialized_end=631
+  _BOOTSTRAPREQUEST._serialized_start=633
+  _BOOTSTRAPREQUEST._serialized_end=727
+  _BOOTSTRAPRESPONSE._serialized_start=729
+  _BOOTSTRAPRESPONSE._serialized_end=748
+  _TRANSFERLEADERSHIPREQUEST._serialized_start=750
+  _TRANSFERLEADERSHIPREQUEST._serialized_end=791
+  _TRANSFERLEADERSHIPRESPONSE._serialized_start=793
+  _TRANSFERLEADERSHIPRESPONSE._serialized_end=871
+  _CHANGEMEMBERSHIPREQUEST._serialized_start=874
+  _CHANGEMEMBERSHIPREQUEST._serialized_end=1004
+  _MEMBERSHIPCHANGE._serialized_start=1006
+  _MEMBERSHIPCHANGE._serialized_end=1132
+  _CHANGEMEMBERSHIPRESPONSE._serialized_start=1134
+  _CHANGEMEMBERSHIPRESPONSE._serialized_end=1210
+  _TAKESNAPSHOTREQUEST._serialized_start=1212
+  _TAKESNAPSHOTREQUEST._serialized_end=1233
+  _TAKESNAPSHOTRESPONSE._serialized_start=1236
+  _TAKESNAPSHOTRESPONSE._serialized_end=1411
+  _DOWNLOADSNAPSHOTREQUEST._serialized_start=1413
+  _DOWNLOADSNAPSHOTREQUEST._serialized_end=1491
+  _DOWNLOADSNAPSHOTRESPONSE._serialized_start=1493
+  _DOWNLOADSNAPSHOTRESPONSE._serialized_end=1549
+  _WATCHSTATUSREQUEST._serialized_start=1551
+  _WATCHSTATUSREQUEST._serialized_end=1610
+  _WATCHSTATUSRESPONSE._serialized_start=1612
+  _WATCHSTATUSRESPONSE._serialized_end=1673
+  _RAISEFEATURELEVELREQUEST._serialized_start=1675
+  _RAISEFEATURELEVELREQUEST._serialized_end=1701
+  _RAISEFEATURELEVELRESPONSE._serialized_start=1703
+  _RAISEFEATURELEVELRESPONSE._serialized_end=1769
+  _CLUSTER._serialized_start=1772
+  _CLUSTER._serialized_end=2773
 # @@protoc_insertion_point(module_scope)

@@ -83,6 +83,7 @@ class ExportConsumersRequest(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     NEXT_KEY_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
+    ARCHIVE_FIELD_NUMBER: _builtins.int
     feature_level_max: _builtins.int
     """As in WatchRequest."""
     known_revision: _builtins.int
@@ -95,6 +96,8 @@ class ExportConsumersRequest(_message.Message):
     """The revision of the first page, which the node keeps for a minute after each page. Without it, pages may have different revisions.
     If the node no longer has it, the response is the first page of its current revision.
     """
+    archive: _builtins.str
+    """The caller's archive, which the node remembers for GetErasure: its URL, and " at HOST" if that needs an endpoint. Never credentials."""
     def __init__(
         self,
         *,
@@ -103,10 +106,11 @@ class ExportConsumersRequest(_message.Message):
         after: _builtins.str = ...,
         next_key: _builtins.bytes = ...,
         revision: _builtins.int | None = ...,
+        archive: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "_revision", b"_revision", "known_revision", b"known_revision", "revision", b"revision"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "_revision", b"_revision", "after", b"after", "feature_level_max", b"feature_level_max", "known_revision", b"known_revision", "next_key", b"next_key", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision", "_revision", b"_revision", "after", b"after", "archive", b"archive", "feature_level_max", b"feature_level_max", "known_revision", b"known_revision", "next_key", b"next_key", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__known_revision: _TypeAlias = _typing.Literal["known_revision"]  # noqa: Y015
     _WhichOneofArgType__known_revision: _TypeAlias = _typing.Literal["_known_revision", b"_known_revision"]  # noqa: Y015
@@ -260,7 +264,8 @@ class ChangeMembershipRequest(_message.Message):
     force: _builtins.bool
     """Also promote a learner that has not caught up or is not ready, and make a change after which no majority of the voters responds.
     Without force these are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is
-    refused with NOT_CAUGHT_UP even with force.
+    refused with NOT_CAUGHT_UP even with force. Force also promotes a learner whose executor or cap differs from those of the voters, which
+    is otherwise refused with INVALID_CHANGE.
     """
     dry_run: _builtins.bool
     """Only check the change, and return the configuration that it would lead to."""

@@ -126,7 +126,7 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RaiseFeatureLevel(self, request, context):
-        """Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+        """Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
         hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -150,7 +150,7 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ExportConsumers(self, request, context):
-        """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
+        """Returns the table of consumers that this node knows to be committed, for archives.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -58,7 +58,7 @@ class ClusterStub:
     the status at most once per minimum interval.
     """
     RaiseFeatureLevel: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.RaiseFeatureLevelRequest, _cluster_pb2.RaiseFeatureLevelResponse]
-    """Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+    """Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
     hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
     """
     ListParked: _grpc.UnaryUnaryMultiCallable[_executor_pb2.ListParkedRequest, _executor_pb2.ListParkedResponse]
@@ -69,7 +69,7 @@ class ClusterStub:
     executes.
     """
     ExportConsumers: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.ExportConsumersRequest, _cluster_pb2.ExportConsumersResponse]
-    """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty."""
+    """Returns the table of consumers that this node knows to be committed, for archives."""
     AcceptHistoryLoss: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.AcceptHistoryLossRequest, _cluster_pb2.AcceptHistoryLossResponse]
     """Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
     forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
@@ -105,7 +105,7 @@ class ClusterAsyncStub(ClusterStub):
     the status at most once per minimum interval.
     """
     RaiseFeatureLevel: _aio.UnaryUnaryMultiCallable[_cluster_pb2.RaiseFeatureLevelRequest, _cluster_pb2.RaiseFeatureLevelResponse]  # type: ignore[assignment]
-    """Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+    """Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
     hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
     """
     ListParked: _aio.UnaryUnaryMultiCallable[_executor_pb2.ListParkedRequest, _executor_pb2.ListParkedResponse]  # type: ignore[assignment]
@@ -116,7 +116,7 @@ class ClusterAsyncStub(ClusterStub):
     executes.
     """
     ExportConsumers: _aio.UnaryUnaryMultiCallable[_cluster_pb2.ExportConsumersRequest, _cluster_pb2.ExportConsumersResponse]  # type: ignore[assignment]
-    """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty."""
+    """Returns the table of consumers that this node knows to be committed, for archives."""
     AcceptHistoryLoss: _aio.UnaryUnaryMultiCallable[_cluster_pb2.AcceptHistoryLossRequest, _cluster_pb2.AcceptHistoryLossResponse]  # type: ignore[assignment]
     """Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
     forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
@@ -191,7 +191,7 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.RaiseFeatureLevelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.RaiseFeatureLevelResponse, _abc.Awaitable[_cluster_pb2.RaiseFeatureLevelResponse]]:
-        """Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+        """Raises the feature level as far as all members support it. Served by any node, which forwards the call to the leader, one
         hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
         """
 
@@ -220,7 +220,7 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.ExportConsumersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.ExportConsumersResponse, _abc.Awaitable[_cluster_pb2.ExportConsumersResponse]]:
-        """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty."""
+        """Returns the table of consumers that this node knows to be committed, for archives."""
 
     @_abc_1.abstractmethod
     def AcceptHistoryLoss(

@@ -205,15 +205,12 @@ class ConsumerSettings(_message.Message):
     """
     attempt_timeout_milliseconds: _builtins.int
     """A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
-    hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
+    hours.
     """
     delay_milliseconds: _builtins.int
-    """No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
-    ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
-    """
+    """No operation is leased before its time plus this delay. 0 by default, and at most 400 days."""
     max_leases: _builtins.int
-    """The limits for all workers together. They need feature level 6. Version 0.4.0 ignores them, so a worker must not pull unless the
-    response to its declaration repeats its limits.
+    """The limits for all workers together.
 
     Maximum number of leases that run at a time. 0, the default: no limit.
     """
@@ -366,9 +363,7 @@ class Consumer(_message.Message):
     @_builtins.property
     def status(self) -> Global___ConsumerStatus: ...
     @_builtins.property
-    def causes(self) -> Global___ConsumerCauses:
-        """Absent in the answers of version 0.3.0."""
-
+    def causes(self) -> Global___ConsumerCauses: ...
     @_builtins.property
     def queue(self) -> Global___SubjectProgress:
         """Only in the answer to a ListConsumersRequest with a subject."""
@@ -505,17 +500,14 @@ class ConsumerStatus(_message.Message):
     """How long this leader has served the consumer. It knows of no earlier pulls."""
     retention_used: _builtins.float
     """How near the oldest pending or scheduled operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be
-    dropped at any time, or is gone. 0 with --retain-all, and if there is no such operation.
+    dropped at any time, or is gone. 0 without a cap, and if there is no such operation.
     """
     next_kept_index: _builtins.int
     """If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
-    Otherwise 0, and from version 0.3.0.
+    Otherwise 0.
     """
     pending_unparked: _builtins.int
-    """Version 0.3.0 has none of the following fields.
-
-    Like pending, without the operations of parked queues. 0 while the consumer is paused.
-    """
+    """Like pending, without the operations of parked queues. 0 while the consumer is paused."""
     failing: _builtins.int
     """Number of failing queues: those that are not parked, and have attempts, an error or waits_for. A queue is not failing after a
     postponement, or after a NACK with a delay and without an error.
@@ -533,10 +525,7 @@ class ConsumerStatus(_message.Message):
     chunk_damaged: _builtins.bool
     """The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk."""
     limited_by: Global___ConsumerLimit.ValueType
-    """Version 0.4.0 has none of the following fields.
-
-    The limit that holds operations back, so that more workers would not help.
-    """
+    """The limit that holds operations back, so that more workers would not help."""
     pending_runnable: _builtins.int
     """The figure for autoscalers: like pending_unparked, without the operations of postponed queues, and at most as many as the limits let
     workers handle at a time.
@@ -769,7 +758,7 @@ class ListConsumersRequest(_message.Message):
 
     SUBJECT_FIELD_NUMBER: _builtins.int
     subject: _builtins.str
-    """Only the consumers whose filter has this subject, each with its queue. Version 0.3.0 ignores this, and answers without queues."""
+    """Only the consumers whose filter has this subject, each with its queue."""
     def __init__(
         self,
         *,
@@ -1016,8 +1005,8 @@ class Acknowledgement(_message.Message):
     then shows without counting an attempt.
     """
     postpone_milliseconds: _builtins.int
-    """Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted. Version 0.4.0 and feature
-    levels below 6 ignore it, so also set delay_milliseconds to this or to 1 hour, whichever is less.
+    """Turns a NACK into a postponement: the queue waits this long, at most 24 hours, and no attempt is counted.
+    delay_milliseconds has no effect then.
     """
     def __init__(
         self,
@@ -1051,7 +1040,7 @@ class AcknowledgeResponse(_message.Message):
     LOST_FIELD_NUMBER: _builtins.int
     POSTPONED_FIELD_NUMBER: _builtins.int
     postponed: _builtins.bool
-    """The request has postponements, and the cluster has taken them as such. Otherwise each has counted as a failed attempt."""
+    """The request has postponements. The SDKs of version 0.5.0 log a warning if this is missing."""
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
@@ -1089,7 +1078,7 @@ class ListQueuesRequest(_message.Message):
     limit: _builtins.int
     """1,000 by default, and at most 10,000."""
     failing: _builtins.bool
-    """Only failing queues, as ConsumerStatus counts them. Version 0.3.0 ignores this."""
+    """Only failing queues, as ConsumerStatus counts them."""
     def __init__(
         self,
         *,
@@ -1171,7 +1160,7 @@ class Queue(_message.Message):
     postponements: _builtins.int
     """As in Lease."""
     next_attempt_time_micros: _builtins.int
-    """Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0, and from version 0.4.0."""
+    """Of a waiting queue: when its wait ends, as Unix time in microseconds. Otherwise 0."""
     def __init__(
         self,
         *,
@@ -1289,7 +1278,7 @@ class DropOperationsResponse(_message.Message):
     queues: _builtins.int
     @_builtins.property
     def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The indexes of the request that have had an effect. Version 0.3.0 leaves them out."""
+        """The indexes of the request that have had an effect."""
 
     def __init__(
         self,

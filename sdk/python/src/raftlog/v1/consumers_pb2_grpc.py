@@ -6,8 +6,7 @@ from raftlog.v1 import consumers_pb2 as raftlog_dot_v1_dot_consumers__pb2
 
 
 class ConsumersStub(object):
-    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -87,8 +86,7 @@ class ConsumersStub(object):
 
 
 class ConsumersServicer(object):
-    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -129,8 +127,8 @@ class ConsumersServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Acknowledge(self, request, context):
-        """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-        leases and acknowledgements survive a planned change of leader.
+        """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+        acknowledgements survive a planned change of leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -165,7 +163,7 @@ class ConsumersServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PauseConsumer(self, request, context):
-        """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+        """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -261,8 +259,7 @@ def add_ConsumersServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Consumers(object):
-    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.

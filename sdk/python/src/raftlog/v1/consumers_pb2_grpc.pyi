@@ -27,8 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ConsumersStub:
-    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -49,8 +48,8 @@ class ConsumersStub:
     has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
     """
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.AcknowledgeRequest, _consumers_pb2.AcknowledgeResponse]
-    """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-    leases and acknowledgements survive a planned change of leader.
+    """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+    acknowledgements survive a planned change of leader.
     """
     ListQueues: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.ListQueuesRequest, _consumers_pb2.ListQueuesResponse]
     """Lists the open queues by their next index."""
@@ -61,7 +60,7 @@ class ConsumersStub:
     ResetConsumer: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.ResetConsumerRequest, _consumers_pb2.ResetConsumerResponse]
     """Sets a new start, and forgets all queues and leases."""
     PauseConsumer: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.PauseConsumerRequest, _consumers_pb2.PauseConsumerResponse]
-    """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5."""
+    """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume."""
     ResumeConsumer: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.ResumeConsumerRequest, _consumers_pb2.ResumeConsumerResponse]
     Redeliver: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.RedeliverRequest, _consumers_pb2.RedeliverResponse]
     """Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
@@ -70,8 +69,7 @@ class ConsumersStub:
 
 @_typing.type_check_only
 class ConsumersAsyncStub(ConsumersStub):
-    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -89,8 +87,8 @@ class ConsumersAsyncStub(ConsumersStub):
     has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
     """
     Acknowledge: _aio.UnaryUnaryMultiCallable[_consumers_pb2.AcknowledgeRequest, _consumers_pb2.AcknowledgeResponse]  # type: ignore[assignment]
-    """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-    leases and acknowledgements survive a planned change of leader.
+    """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+    acknowledgements survive a planned change of leader.
     """
     ListQueues: _aio.UnaryUnaryMultiCallable[_consumers_pb2.ListQueuesRequest, _consumers_pb2.ListQueuesResponse]  # type: ignore[assignment]
     """Lists the open queues by their next index."""
@@ -101,7 +99,7 @@ class ConsumersAsyncStub(ConsumersStub):
     ResetConsumer: _aio.UnaryUnaryMultiCallable[_consumers_pb2.ResetConsumerRequest, _consumers_pb2.ResetConsumerResponse]  # type: ignore[assignment]
     """Sets a new start, and forgets all queues and leases."""
     PauseConsumer: _aio.UnaryUnaryMultiCallable[_consumers_pb2.PauseConsumerRequest, _consumers_pb2.PauseConsumerResponse]  # type: ignore[assignment]
-    """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5."""
+    """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume."""
     ResumeConsumer: _aio.UnaryUnaryMultiCallable[_consumers_pb2.ResumeConsumerRequest, _consumers_pb2.ResumeConsumerResponse]  # type: ignore[assignment]
     Redeliver: _aio.UnaryUnaryMultiCallable[_consumers_pb2.RedeliverRequest, _consumers_pb2.RedeliverResponse]  # type: ignore[assignment]
     """Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
@@ -109,8 +107,7 @@ class ConsumersAsyncStub(ConsumersStub):
     """
 
 class ConsumersServicer(metaclass=_abc_1.ABCMeta):
-    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
-    feature level 4, and fail with FEATURE_UNAVAILABLE below it.
+    """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
     once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
@@ -162,8 +159,8 @@ class ConsumersServicer(metaclass=_abc_1.ABCMeta):
         request: _consumers_pb2.AcknowledgeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_consumers_pb2.AcknowledgeResponse, _abc.Awaitable[_consumers_pb2.AcknowledgeResponse]]:
-        """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
-        leases and acknowledgements survive a planned change of leader.
+        """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. Leases and
+        acknowledgements survive a planned change of leader.
         """
 
     @_abc_1.abstractmethod
@@ -204,7 +201,7 @@ class ConsumersServicer(metaclass=_abc_1.ABCMeta):
         request: _consumers_pb2.PauseConsumerRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_consumers_pb2.PauseConsumerResponse, _abc.Awaitable[_consumers_pb2.PauseConsumerResponse]]:
-        """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5."""
+        """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume."""
 
     @_abc_1.abstractmethod
     def ResumeConsumer(

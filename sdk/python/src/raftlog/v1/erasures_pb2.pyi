@@ -56,12 +56,20 @@ class EraseRequest(_message.Message):
     BEFORE_MICROS_FIELD_NUMBER: _builtins.int
     THROUGH_FIELD_NUMBER: _builtins.int
     DRY_RUN_FIELD_NUMBER: _builtins.int
+    FORCE_FIELD_NUMBER: _builtins.int
+    IGNORE_ORIGINAL_TIME_FIELD_NUMBER: _builtins.int
     before_micros: _builtins.int
-    """Only operations from before this Unix time in microseconds."""
+    """Only operations from before this Unix time in microseconds, also by their header original-time. A schedule stays if it is due at
+    that time or later, unless it was cancelled or replaced.
+    """
     through: _builtins.int
     """Only operations up to this index, which the log has reached. Only a dry run may leave it out, and then gets the commit index."""
     dry_run: _builtins.bool
     """Check the request and find its range, but erase nothing."""
+    force: _builtins.bool
+    """Accept what is probably a slip: a prefix that ends inside a name, such as customers/7, or a time more than an hour ahead."""
+    ignore_original_time: _builtins.bool
+    """Do not search the operations after before_micros for an earlier original-time."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """An operation is selected if it matches any of these. They have 1 to 1,000 entries in all. None is empty or begins with $."""
@@ -79,10 +87,12 @@ class EraseRequest(_message.Message):
         before_micros: _builtins.int | None = ...,
         through: _builtins.int = ...,
         dry_run: _builtins.bool = ...,
+        force: _builtins.bool = ...,
+        ignore_original_time: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros", "dry_run", b"dry_run", "indexes", b"indexes", "prefixes", b"prefixes", "subjects", b"subjects", "through", b"through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros", "before_micros", b"before_micros", "dry_run", b"dry_run", "force", b"force", "ignore_original_time", b"ignore_original_time", "indexes", b"indexes", "prefixes", b"prefixes", "subjects", b"subjects", "through", b"through"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__before_micros: _TypeAlias = _typing.Literal["before_micros"]  # noqa: Y015
     _WhichOneofArgType__before_micros: _TypeAlias = _typing.Literal["_before_micros", b"_before_micros"]  # noqa: Y015
@@ -99,18 +109,23 @@ class EraseResponse(_message.Message):
     THROUGH_FIELD_NUMBER: _builtins.int
     COVERS_EXPIRED_FIELD_NUMBER: _builtins.int
     HAS_SCHEDULES_FIELD_NUMBER: _builtins.int
+    WITHDRAWN_SETTINGS_FIELD_NUMBER: _builtins.int
     index: _builtins.int
-    """The index of the $erase operation; 0 after a dry run. If selected schedules have fired after through, further $erase operations select
-    the fired operations, and this is the index of the last.
+    """The index of the $erase operation; 0 after a dry run. Further $erase operations may select old imports, cancelled or replaced
+    schedules, and what selected schedules have fired after through. Then this is the index of the last.
     """
     first_index: _builtins.int
     """The first operation that is selected, which may be a stub already; 0 if there is none."""
     through: _builtins.int
-    """No later operation is selected. With before_micros, it may be below the value in the request."""
+    """No later operation is selected, except for imports. With before_micros, it may be below the value in the request."""
     covers_expired: _builtins.bool
     """The selection may include expired operations, which only archives have. The range then begins with index 1, whatever matches."""
     has_schedules: _builtins.bool
     """The log may have schedules. Those of the selected subjects are selected too."""
+    @_builtins.property
+    def withdrawn_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """After a dry run with before_micros: the first settings that are selected because their schedules were cancelled or replaced."""
+
     def __init__(
         self,
         *,
@@ -119,10 +134,11 @@ class EraseResponse(_message.Message):
         through: _builtins.int = ...,
         covers_expired: _builtins.bool = ...,
         has_schedules: _builtins.bool = ...,
+        withdrawn_settings: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["covers_expired", b"covers_expired", "first_index", b"first_index", "has_schedules", b"has_schedules", "index", b"index", "through", b"through"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["covers_expired", b"covers_expired", "first_index", b"first_index", "has_schedules", b"has_schedules", "index", b"index", "through", b"through", "withdrawn_settings", b"withdrawn_settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -159,26 +175,64 @@ class GetErasureResponse(_message.Message):
     INDEX_FIELD_NUMBER: _builtins.int
     DONE_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
+    PREDECESSOR_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     """The index of the $erase operation; 0 if the log has none."""
     done: _builtins.bool
     """Every member is done with it and with all earlier erasures. This says nothing about removed members, archives and backups."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberErasure]: ...
+    @_builtins.property
+    def predecessor(self) -> Global___ErasurePredecessor:
+        """Absent unless this cluster was restored or recovered."""
+
     def __init__(
         self,
         *,
         index: _builtins.int = ...,
         done: _builtins.bool = ...,
         members: _abc.Iterable[Global___MemberErasure] | None = ...,
+        predecessor: Global___ErasurePredecessor | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["predecessor", b"predecessor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["done", b"done", "index", b"index", "members", b"members"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["done", b"done", "index", b"index", "members", b"members", "predecessor", b"predecessor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetErasureResponse: _TypeAlias = GetErasureResponse  # noqa: Y015
+
+@_typing.final
+class ErasurePredecessor(_message.Message):
+    """The cluster from which this one was restored or recovered. Its archive may have erasures that this log lacks."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    RUNNING_HASH_FIELD_NUMBER: _builtins.int
+    RESTORE_MAY_HAVE_ERASED_FIELD_NUMBER: _builtins.int
+    cluster_id: _builtins.int
+    index: _builtins.int
+    """The last operation that this cluster has taken over, and its running hash here."""
+    running_hash: _builtins.int
+    restore_may_have_erased: _builtins.bool
+    """The restore may have erased operations whose erasure is not in this log."""
+    def __init__(
+        self,
+        *,
+        cluster_id: _builtins.int = ...,
+        index: _builtins.int = ...,
+        running_hash: _builtins.int = ...,
+        restore_may_have_erased: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "index", b"index", "restore_may_have_erased", b"restore_may_have_erased", "running_hash", b"running_hash"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ErasurePredecessor: _TypeAlias = ErasurePredecessor  # noqa: Y015
 
 @_typing.final
 class MemberErasure(_message.Message):
@@ -188,12 +242,20 @@ class MemberErasure(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     ERASED_THROUGH_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
+    KNOWS_ARCHIVE_FIELD_NUMBER: _builtins.int
+    ARCHIVES_FIELD_NUMBER: _builtins.int
     node: _builtins.int
     state: Global___ErasureState.ValueType
     erased_through: _builtins.int
     """The member has carried out all erasures up to this index."""
     message: _builtins.str
     """One line for people, unless the member is done. Its wording may change."""
+    knows_archive: _builtins.bool
+    """An archiver has called the member, or the member was restored from an archive. So an archive may have the data."""
+    @_builtins.property
+    def archives(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those archives whose archivers have named them, as in ExportConsumersRequest. An empty name stands for any that the member could not store."""
+
     def __init__(
         self,
         *,
@@ -201,10 +263,12 @@ class MemberErasure(_message.Message):
         state: Global___ErasureState.ValueType = ...,
         erased_through: _builtins.int = ...,
         message: _builtins.str = ...,
+        knows_archive: _builtins.bool = ...,
+        archives: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["erased_through", b"erased_through", "message", b"message", "node", b"node", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archives", b"archives", "erased_through", b"erased_through", "knows_archive", b"knows_archive", "message", b"message", "node", b"node", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -38,7 +38,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     SESSION_EXPIRED: _ErrorReason.ValueType  # 6
     """The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been."""
     SEQUENCE_FORGOTTEN: _ErrorReason.ValueType  # 7
-    """The session no longer has the answer to this sequence: the operation may have been appended long ago."""
+    """The cluster no longer has the answer to this sequence, or to a repeated change of a schedule: it may have been appended long ago."""
     SEQUENCE_REUSED: _ErrorReason.ValueType  # 8
     """The session has appended another operation under this sequence, and index in the metadata is its index. Nothing was appended."""
     LEADERSHIP_LOST: _ErrorReason.ValueType  # 9
@@ -98,7 +98,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     FORBIDDEN: _ErrorReason.ValueType  # 33
     """The client does not have the necessary permission. Nothing was appended."""
     FEATURE_UNAVAILABLE: _ErrorReason.ValueType  # 34
-    """The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+    """The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
     Nothing was appended.
     """
     CONDITION_FAILED: _ErrorReason.ValueType  # 35
@@ -141,7 +141,7 @@ INVALID_OPERATION: ErrorReason.ValueType  # 5
 SESSION_EXPIRED: ErrorReason.ValueType  # 6
 """The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been."""
 SEQUENCE_FORGOTTEN: ErrorReason.ValueType  # 7
-"""The session no longer has the answer to this sequence: the operation may have been appended long ago."""
+"""The cluster no longer has the answer to this sequence, or to a repeated change of a schedule: it may have been appended long ago."""
 SEQUENCE_REUSED: ErrorReason.ValueType  # 8
 """The session has appended another operation under this sequence, and index in the metadata is its index. Nothing was appended."""
 LEADERSHIP_LOST: ErrorReason.ValueType  # 9
@@ -201,7 +201,7 @@ appended.
 FORBIDDEN: ErrorReason.ValueType  # 33
 """The client does not have the necessary permission. Nothing was appended."""
 FEATURE_UNAVAILABLE: ErrorReason.ValueType  # 34
-"""The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+"""The cluster's feature level is too low for the call. The message names the member that holds the level back, if there is one.
 Nothing was appended.
 """
 CONDITION_FAILED: ErrorReason.ValueType  # 35

@@ -59,7 +59,6 @@ class _ExecutorFailureKind:
 class _ExecutorFailureKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ExecutorFailureKind.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     EXECUTOR_FAILURE_KIND_UNSPECIFIED: _ExecutorFailureKind.ValueType  # 0
-    """The replicator or its node is of an old version."""
     EXECUTOR_FAILURE_KIND_UNREACHABLE: _ExecutorFailureKind.ValueType  # 1
     """The state machine, endpoint or command was not reached."""
     EXECUTOR_FAILURE_KIND_FAILED: _ExecutorFailureKind.ValueType  # 2
@@ -68,7 +67,6 @@ class _ExecutorFailureKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_E
 class ExecutorFailureKind(_ExecutorFailureKind, metaclass=_ExecutorFailureKindEnumTypeWrapper): ...
 
 EXECUTOR_FAILURE_KIND_UNSPECIFIED: ExecutorFailureKind.ValueType  # 0
-"""The replicator or its node is of an old version."""
 EXECUTOR_FAILURE_KIND_UNREACHABLE: ExecutorFailureKind.ValueType  # 1
 """The state machine, endpoint or command was not reached."""
 EXECUTOR_FAILURE_KIND_FAILED: ExecutorFailureKind.ValueType  # 2
@@ -163,7 +161,7 @@ class ExecutorStatus(_message.Message):
 
     @_builtins.property
     def outcomes(self) -> Global___ExecutionOutcomes:
-        """What became of the operations up to the replicator's executed index. Absent from old versions."""
+        """What became of the operations up to the replicator's executed index."""
 
     @_builtins.property
     def parking(self) -> Global___ParkingStatus:
@@ -434,7 +432,7 @@ class ListParkedResponse(_message.Message):
     @_builtins.property
     def outcomes(self) -> _containers.ScalarMap[_builtins.int, Global___ExecutionOutcome.ValueType]:
         """For a selection by indexes: what became of each operation that the replicator is done with, unless that is unknown. EXECUTED does not
-        say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers. Empty from version 0.2.0.
+        say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers.
         """
 
     def __init__(

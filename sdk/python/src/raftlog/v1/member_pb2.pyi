@@ -135,15 +135,17 @@ class Header(_message.Message):
     to_member: _builtins.int
     feature_level: _builtins.int
     """The feature level that the sender knows to be committed, whose rules the message follows. A receiver that does not support the level
-    ignores the message and does not answer. 0 stands for 1. Messages with snapshots do not carry the level, because the snapshot does.
+    ignores the message and does not answer. Messages with snapshots do not carry the level, because the snapshot does.
     """
     accepts_identities: _builtins.bool
-    """The sender accepts requests on its port for members, with the identity of the client, if another member forwards them with TLS."""
+    """The sender accepts requests on its port for members, with the identity of the client, if another member forwards them with TLS.
+    Always set. Members of version 0.5.0 look for it.
+    """
     wall_clock_micros: _builtins.int
-    """The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks."""
+    """The sender's wall clock: Unix time in microseconds. The leader takes the time of operations from these clocks."""
     trusted_clock_micros: _builtins.int
     """The clock of the cluster as the sender knows it: that time without the jumps that have not lasted. A new leader continues it. 0 until a
-    leader has set it, and from old versions.
+    leader has set it.
     """
     def __init__(
         self,

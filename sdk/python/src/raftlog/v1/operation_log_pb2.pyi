@@ -80,6 +80,7 @@ class LoggedOperation(_message.Message):
     RESUME_TOKEN_FIELD_NUMBER: _builtins.int
     ERASED_FIELD_NUMBER: _builtins.int
     EXPIRED_OPERATIONS_FIELD_NUMBER: _builtins.int
+    DERIVED_ID_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -100,9 +101,7 @@ class LoggedOperation(_message.Message):
     feature level 3.
     """
     resume_token: _builtins.str
-    """Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
-    only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
-    """
+    """Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it."""
     erased: _builtins.bool
     """The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
     original, so the hashes cannot be computed from it.
@@ -110,6 +109,10 @@ class LoggedOperation(_message.Message):
     expired_operations: _builtins.int
     """Only in a watch with with_holes. If not 0, this is a hole: it stands for this many consecutive expired operations, which end at index.
     It has the term, time, hashes and submission_continues of the last of them, and nothing else.
+    """
+    derived_id: _builtins.str
+    """For an operation that a schedule has fired or a state machine has emitted: the ID for deduplication, which comes from its cause, and
+    so stays the same if a restored cluster appends the operation again. Opaque; at most 64 bytes. If it is empty, the ID is INDEX-TIME.
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
@@ -129,10 +132,11 @@ class LoggedOperation(_message.Message):
         resume_token: _builtins.str = ...,
         erased: _builtins.bool = ...,
         expired_operations: _builtins.int = ...,
+        derived_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "erased", b"erased", "expired_operations", b"expired_operations", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "derived_id", b"derived_id", "erased", b"erased", "expired_operations", b"expired_operations", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -169,18 +173,18 @@ class WatchRequest(_message.Message):
     resume_token: _builtins.str
     """Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
     FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
-    OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT. Replicators of earlier
-    versions ignore the token and start with index 1; their responses have no resume_token.
+    OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT, and so does one from
+    a watch with a narrower filter.
     """
     keep_alive: _builtins.bool
     """Without until_current: send a message without operations if there is none to begin with, and whenever nothing was sent for 5 seconds,
-    so that proxies keep the stream open. Replicators of earlier versions ignore it.
+    so that proxies keep the stream open. Also send one promptly, at a limited rate, when the filter has passed over operations.
     """
     archiver: _builtins.bool
     """The caller archives the log, and may take one of the places that are reserved for archivers."""
     feature_level_max: _builtins.int
-    """The highest feature level that the archiver supports. Below 6, its call holds back the first use of a feature of level 6 for 48 hours.
-    After that first use, it fails with FEATURE_UNAVAILABLE.
+    """The highest feature level that the archiver supports. If that is below the cluster's level, the watch fails with
+    FEATURE_UNAVAILABLE, also if the level rises during the watch.
     """
     since_micros: _builtins.int
     """As in ReadRequest. To find the operation, the replicator asks the leader for the commit index, unless allow_stale is set. Must be 0 if
@@ -194,9 +198,7 @@ class WatchRequest(_message.Message):
     """For archivers: send holes in place of expired operations. Not together with a filter. The first hole may begin before from_index."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
-        Replicators of version 0.1.0 ignore both: reject a response without searched_through.
-        """
+        """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty."""
 
     @_builtins.property
     def subject_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -271,7 +273,7 @@ class WatchResponse(_message.Message):
     """
     searched_through: _builtins.int
     """No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
-    the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+    the last message is the index to use as unchanged_since. Always present.
     """
     since_index: _builtins.int
     """As in ReadResponse."""
@@ -342,7 +344,7 @@ class ReadRequest(_message.Message):
     """Only this many operations, the last of the range, in ascending order. 0: all. Not together with limit."""
     since_micros: _builtins.int
     """Begin with the first operation at or after this Unix time in microseconds, but not before from_index. If there is none, begin with the
-    next operation. 0: no time. Nodes and replicators of version 0.2.0 ignore it: reject a response without since_index.
+    next operation. 0: no time.
     """
     skip_expired: _builtins.bool
     """Pass over all expired operations, also over those that expire during the call."""
@@ -356,9 +358,7 @@ class ReadRequest(_message.Message):
     """
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
-        Replicators of version 0.1.0 ignore both: reject a response without searched_through.
-        """
+        """Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty."""
 
     @_builtins.property
     def subject_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -400,7 +400,7 @@ class ReadResponse(_message.Message):
     commit_index: _builtins.int
     searched_through: _builtins.int
     """No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
-    the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+    the last message is the index to use as unchanged_since. Always present.
     """
     since_index: _builtins.int
     """With since_micros: the index at which the call has begun, which is at least 1. Such a call has at least one message. Otherwise 0."""
@@ -544,9 +544,7 @@ class ListSubjectsRequest(_message.Message):
     with_operations: _builtins.bool
     """Also return the latest operation of each subject."""
     schedules: Global___ScheduleListing.ValueType
-    """List pending schedules instead of subjects. with_operations has no effect then. Servers of version 0.4.0 ignore it: reject a response
-    without lists_schedules.
-    """
+    """List pending schedules instead of subjects. with_operations has no effect then."""
     def __init__(
         self,
         *,
@@ -770,7 +768,7 @@ class GetLogStatusResponse(_message.Message):
     """Milliseconds since the replicator lost its node; 0 while they are connected. Meanwhile it receives no operations."""
     dropped_index: _builtins.int
     """The last operation before those that the replicator holds, and the running hash up to it. 0 if the replicator has dropped no
-    operation, and from replicators of earlier versions.
+    operation.
     """
     dropped_hash: _builtins.int
     attributes_from: _builtins.int
@@ -779,12 +777,12 @@ class GetLogStatusResponse(_message.Message):
     """attributes_hash of LoggedOperation, at commit_index and at dropped_index."""
     dropped_attributes_hash: _builtins.int
     retain_all: _builtins.bool
-    """The replicator drops no operation (--retain-all)."""
+    """The replicator drops no operation."""
     feature_level_max: _builtins.int
-    """The highest feature level that the replicator supports; 0 stands for 1."""
+    """The highest feature level that the replicator supports."""
     @_builtins.property
     def scrub(self) -> Global___ScrubStatus:
-        """Absent unless the replicator keeps the history in chunks, and from replicators that do not scrub."""
+        """Absent unless the replicator keeps the history in chunks."""
 
     def __init__(
         self,

@@ -8,8 +8,8 @@ from raftlog.v1 import operation_log_pb2 as raftlog_dot_v1_dot_operation__log__p
 class OperationLogStub(object):
     """The committed operations in order, for clients, on any replicator.
 
-    A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     so that its next operation is dropped, ends in the same way.
 
@@ -57,8 +57,8 @@ class OperationLogStub(object):
 class OperationLogServicer(object):
     """The committed operations in order, for clients, on any replicator.
 
-    A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     so that its next operation is dropped, ends in the same way.
 
@@ -86,15 +86,14 @@ class OperationLogServicer(object):
 
     def ReadMany(self, request, context):
         """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-        and linearizable. After UNIMPLEMENTED, use Read.
+        and linearizable. If a proxy does not pass the call, use Read.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSubjects(self, request, context):
-        """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-        UNIMPLEMENTED.
+        """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -145,8 +144,8 @@ def add_OperationLogServicer_to_server(servicer, server):
 class OperationLog(object):
     """The committed operations in order, for clients, on any replicator.
 
-    A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     so that its next operation is dropped, ends in the same way.
 

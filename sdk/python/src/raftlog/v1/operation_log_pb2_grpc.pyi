@@ -29,8 +29,8 @@ GRPC_VERSION: str
 class OperationLogStub:
     """The committed operations in order, for clients, on any replicator.
 
-    A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     so that its next operation is dropped, ends in the same way.
 
@@ -52,12 +52,10 @@ class OperationLogStub:
     """Sends a range of committed operations, in one or more messages."""
     ReadMany: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.ReadManyRequest, _operation_log_pb2.ReadManyResponse]
     """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-    and linearizable. After UNIMPLEMENTED, use Read.
+    and linearizable. If a proxy does not pass the call, use Read.
     """
     ListSubjects: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.ListSubjectsRequest, _operation_log_pb2.ListSubjectsResponse]
-    """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-    UNIMPLEMENTED.
-    """
+    """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is."""
     GetLogStatus: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.GetLogStatusRequest, _operation_log_pb2.GetLogStatusResponse]
     """Returns the range and the hash of the log on this replicator, to compare replicas."""
 
@@ -65,8 +63,8 @@ class OperationLogStub:
 class OperationLogAsyncStub(OperationLogStub):
     """The committed operations in order, for clients, on any replicator.
 
-    A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     so that its next operation is dropped, ends in the same way.
 
@@ -85,20 +83,18 @@ class OperationLogAsyncStub(OperationLogStub):
     """Sends a range of committed operations, in one or more messages."""
     ReadMany: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.ReadManyRequest, _operation_log_pb2.ReadManyResponse]  # type: ignore[assignment]
     """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-    and linearizable. After UNIMPLEMENTED, use Read.
+    and linearizable. If a proxy does not pass the call, use Read.
     """
     ListSubjects: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.ListSubjectsRequest, _operation_log_pb2.ListSubjectsResponse]  # type: ignore[assignment]
-    """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-    UNIMPLEMENTED.
-    """
+    """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is."""
     GetLogStatus: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.GetLogStatusRequest, _operation_log_pb2.GetLogStatusResponse]  # type: ignore[assignment]
     """Returns the range and the hash of the log on this replicator, to compare replicas."""
 
 class OperationLogServicer(metaclass=_abc_1.ABCMeta):
     """The committed operations in order, for clients, on any replicator.
 
-    A replicator drops old operations once a snapshot covers them and the limits of --retain-operations, --retain-age and --retain-bytes
-    allow it. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
+    A replicator with a cap (--retain-operations, --retain-age or --retain-bytes) drops the operations beyond it once a snapshot covers
+    them. Calls that start at a dropped operation, also by index 0, fail with OUT_OF_RANGE; first_index in the metadata of
     google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     so that its next operation is dropped, ends in the same way.
 
@@ -133,7 +129,7 @@ class OperationLogServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_operation_log_pb2.ReadManyResponse, _abc.Awaitable[_operation_log_pb2.ReadManyResponse]]:
         """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
-        and linearizable. After UNIMPLEMENTED, use Read.
+        and linearizable. If a proxy does not pass the call, use Read.
         """
 
     @_abc_1.abstractmethod
@@ -142,9 +138,7 @@ class OperationLogServicer(metaclass=_abc_1.ABCMeta):
         request: _operation_log_pb2.ListSubjectsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_operation_log_pb2.ListSubjectsResponse, _abc.Awaitable[_operation_log_pb2.ListSubjectsResponse]]:
-        """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
-        UNIMPLEMENTED.
-        """
+        """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is."""
 
     @_abc_1.abstractmethod
     def GetLogStatus(

@@ -96,11 +96,11 @@ class SubmitClientRequestResponse(_message.Message):
     result_available: _builtins.bool
     not_compared: _builtins.bool
     """The session had used the sequence before, for the operation at index, and the leader has not compared the bytes of the two: if they
-    differ, those of this request are not in the log. Leaders of earlier versions never set it, and such followers drop it.
+    differ, those of this request are not in the log.
     """
     skipped: _builtins.bool
     """With WAIT_FOR_EXECUTED: whether the leader's replicator gave the operation up (--on-failure skip) instead of executing it. Absent if
-    that is unknown, as for a repeated request after a restart or a change of the leader, and from old versions.
+    that is unknown, as for a repeated request after a restart or a change of the leader.
     """
     def __init__(
         self,
@@ -203,9 +203,7 @@ class SubmitStreamResponse(_message.Message):
     not_executed_because: _builtins.str
     """Why the operations in committed are not executed yet. One line for people."""
     has_outcomes: _builtins.bool
-    """With WAIT_FOR_EXECUTED: the operations in runs that are in neither list were executed. If this is false, the leader or a node that
-    forwards is of an old version, and any of them may have been skipped.
-    """
+    """Set with WAIT_FOR_EXECUTED if there are runs: the operations in them that are in neither list were executed."""
     @_builtins.property
     def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___IndexRun]:
         """The answers to the next operations of the stream, in its order. Empty if the response only reports committed operations."""
@@ -587,8 +585,8 @@ class NewOperation(_message.Message):
     """An operation with the subject $schedule/SUBJECT#NAME sets or cancels a schedule. NAME has 1 to 64 of a-z, 0-9, ".", "_" and "-".
 
     To set it, the data are {"after_micros":N} or {"at_micros":UNIX_MICROS}, a line break, and the future data. The headers are the future
-    headers. To cancel it, the data are {"cancel":true}. A server that knows no schedules responds with INVALID_OPERATION, and without the
-    key "schedules" in error_metadata.
+    headers. To cancel it, the data are {"cancel":true}. The outcome INVALID_OPERATION of a submission with a schedule has the key
+    "schedules" in error_metadata.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -624,7 +622,7 @@ class NewOperation(_message.Message):
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters."""
+        """Up to 32 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters."""
 
     def __init__(
         self,

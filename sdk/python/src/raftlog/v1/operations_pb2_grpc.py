@@ -87,7 +87,7 @@ class OperationsServicer(object):
 
     def Append(self, request, context):
         """Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-        outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+        outcome of its own.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -110,7 +110,7 @@ class OperationsServicer(object):
 
     def GetStatus(self, request, context):
         """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-        status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+        status of that member, or fails with FORWARD_BROKEN if it does not answer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

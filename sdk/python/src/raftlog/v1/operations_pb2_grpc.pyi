@@ -49,7 +49,7 @@ class OperationsStub:
     """
     Append: _grpc.UnaryUnaryMultiCallable[_operations_pb2.AppendRequest, _operations_pb2.AppendResponse]
     """Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-    outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+    outcome of its own.
     """
     OpenSession: _grpc.UnaryUnaryMultiCallable[_operations_pb2.OpenSessionRequest, _operations_pb2.OpenSessionResponse]
     """Opens a session. Its client_id contains the session's position in the log."""
@@ -59,7 +59,7 @@ class OperationsStub:
     """
     GetStatus: _grpc.UnaryUnaryMultiCallable[_operations_pb2.GetStatusRequest, _operations_pb2.GetStatusResponse]
     """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-    status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+    status of that member, or fails with FORWARD_BROKEN if it does not answer.
     """
 
 @_typing.type_check_only
@@ -83,7 +83,7 @@ class OperationsAsyncStub(OperationsStub):
     """
     Append: _aio.UnaryUnaryMultiCallable[_operations_pb2.AppendRequest, _operations_pb2.AppendResponse]  # type: ignore[assignment]
     """Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-    outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+    outcome of its own.
     """
     OpenSession: _aio.UnaryUnaryMultiCallable[_operations_pb2.OpenSessionRequest, _operations_pb2.OpenSessionResponse]  # type: ignore[assignment]
     """Opens a session. Its client_id contains the session's position in the log."""
@@ -93,7 +93,7 @@ class OperationsAsyncStub(OperationsStub):
     """
     GetStatus: _aio.UnaryUnaryMultiCallable[_operations_pb2.GetStatusRequest, _operations_pb2.GetStatusResponse]  # type: ignore[assignment]
     """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-    status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+    status of that member, or fails with FORWARD_BROKEN if it does not answer.
     """
 
 class OperationsServicer(metaclass=_abc_1.ABCMeta):
@@ -138,7 +138,7 @@ class OperationsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_operations_pb2.AppendResponse, _abc.Awaitable[_operations_pb2.AppendResponse]]:
         """Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
-        outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+        outcome of its own.
         """
 
     @_abc_1.abstractmethod
@@ -166,7 +166,7 @@ class OperationsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_operations_pb2.GetStatusResponse, _abc.Awaitable[_operations_pb2.GetStatusResponse]]:
         """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
-        status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+        status of that member, or fails with FORWARD_BROKEN if it does not answer.
         """
 
 def add_OperationsServicer_to_server(servicer: OperationsServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from raftlog.v1 import entry_pb2 as _entry_pb2
 from raftlog.v1 import member_pb2 as _member_pb2
 from raftlog.v1 import operations_pb2 as _operations_pb2
@@ -23,44 +24,34 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
-@_typing.final
-class ReportArchiverRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
+class _FollowerExecutor:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
 
-    HEADER_FIELD_NUMBER: _builtins.int
-    CALL_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def header(self) -> _member_pb2.Header: ...
-    @_builtins.property
-    def call(self) -> _replicator_pb2.ArchiverCall: ...
-    def __init__(
-        self,
-        *,
-        header: _member_pb2.Header | None = ...,
-        call: _replicator_pb2.ArchiverCall | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["call", b"call", "header", b"header"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["call", b"call", "header", b"header"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+class _FollowerExecutorEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_FollowerExecutor.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    FOLLOWER_EXECUTOR_UNSPECIFIED: _FollowerExecutor.ValueType  # 0
+    """The follower states only has_executor."""
+    FOLLOWER_EXECUTOR_UNKNOWN: _FollowerExecutor.ValueType  # 1
+    """The replicator has not reported since the start of the node."""
+    FOLLOWER_EXECUTOR_NONE: _FollowerExecutor.ValueType  # 2
+    FOLLOWER_EXECUTOR_LOG: _FollowerExecutor.ValueType  # 3
+    """The default executor, or log."""
+    FOLLOWER_EXECUTOR_OTHER: _FollowerExecutor.ValueType  # 4
+    """An executor that may keep data outside the log, so the leader refuses erasures."""
 
-Global___ReportArchiverRequest: _TypeAlias = ReportArchiverRequest  # noqa: Y015
+class FollowerExecutor(_FollowerExecutor, metaclass=_FollowerExecutorEnumTypeWrapper): ...
 
-@_typing.final
-class ReportArchiverResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    def __init__(
-        self,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___ReportArchiverResponse: _TypeAlias = ReportArchiverResponse  # noqa: Y015
+FOLLOWER_EXECUTOR_UNSPECIFIED: FollowerExecutor.ValueType  # 0
+"""The follower states only has_executor."""
+FOLLOWER_EXECUTOR_UNKNOWN: FollowerExecutor.ValueType  # 1
+"""The replicator has not reported since the start of the node."""
+FOLLOWER_EXECUTOR_NONE: FollowerExecutor.ValueType  # 2
+FOLLOWER_EXECUTOR_LOG: FollowerExecutor.ValueType  # 3
+"""The default executor, or log."""
+FOLLOWER_EXECUTOR_OTHER: FollowerExecutor.ValueType  # 4
+"""An executor that may keep data outside the log, so the leader refuses erasures."""
+Global___FollowerExecutor: _TypeAlias = FollowerExecutor  # noqa: Y015
 
 @_typing.final
 class ReadResultsRequest(_message.Message):
@@ -258,6 +249,7 @@ class AppendEntriesRequest(_message.Message):
     TRACES_FIELD_NUMBER: _builtins.int
     PACKED_OPERATIONS_FIELD_NUMBER: _builtins.int
     PACKED_ENTRIES_FIELD_NUMBER: _builtins.int
+    CLOCK_JUMPS_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     previous_log_index: _builtins.int
     previous_log_term: _builtins.int
@@ -277,13 +269,17 @@ class AppendEntriesRequest(_message.Message):
     at this entry accepts nothing, and calls CompareHash to find out which log is corrupt.
     """
     packed_operations: _builtins.bytes
-    """Further entries after those in entries, all of them operations. A leader encodes them once for all followers, and uses this field only
-    if the response headers of the stream contain raftlog-packed-operations. Little-endian, for each entry: term u64, operation_index u64,
+    """Further entries after those in entries, all of them operations. A leader encodes them once for all followers. Little-endian, for each
+    entry: term u64, operation_index u64,
     running_hash u64, sequence u64, acknowledged_through u64, length of client_id u16, length of data u32, client_id, data.
     """
     packed_entries: _builtins.bytes
     """Instead of entries and packed_operations, if an entry is of a kind of feature level 3. For each entry: its length (u32,
     little-endian), and its encoding in the log on disk.
+    """
+    clock_jumps: _builtins.bytes
+    """The errors of the log time that the leader knows of, for the next leader, or empty. Pairs of the log time at which an error was noticed
+    and its size, both in microseconds as little-endian u64: six leaps, the jump that the log time has not followed yet, and its lead.
     """
     @_builtins.property
     def header(self) -> _member_pb2.Header: ...
@@ -323,10 +319,11 @@ class AppendEntriesRequest(_message.Message):
         traces: _abc.Iterable[_trace_pb2.OperationTrace] | None = ...,
         packed_operations: _builtins.bytes = ...,
         packed_entries: _builtins.bytes = ...,
+        clock_jumps: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_previous_running_hash", b"_previous_running_hash", "header", b"header", "previous_running_hash", b"previous_running_hash"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_running_hash", b"_previous_running_hash", "bootstrap", b"bootstrap", "commit_log_index", b"commit_log_index", "entries", b"entries", "header", b"header", "heartbeat", b"heartbeat", "minimum_election_timeout_micros", b"minimum_election_timeout_micros", "packed_entries", b"packed_entries", "packed_operations", b"packed_operations", "previous_log_index", b"previous_log_index", "previous_log_term", b"previous_log_term", "previous_running_hash", b"previous_running_hash", "read_answers", b"read_answers", "round", b"round", "term", b"term", "traces", b"traces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_running_hash", b"_previous_running_hash", "bootstrap", b"bootstrap", "clock_jumps", b"clock_jumps", "commit_log_index", b"commit_log_index", "entries", b"entries", "header", b"header", "heartbeat", b"heartbeat", "minimum_election_timeout_micros", b"minimum_election_timeout_micros", "packed_entries", b"packed_entries", "packed_operations", b"packed_operations", "previous_log_index", b"previous_log_index", "previous_log_term", b"previous_log_term", "previous_running_hash", b"previous_running_hash", "read_answers", b"read_answers", "round", b"round", "term", b"term", "traces", b"traces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__previous_running_hash: _TypeAlias = _typing.Literal["previous_running_hash"]  # noqa: Y015
     _WhichOneofArgType__previous_running_hash: _TypeAlias = _typing.Literal["_previous_running_hash", b"_previous_running_hash"]  # noqa: Y015
@@ -385,6 +382,7 @@ class AppendEntriesResponse(_message.Message):
     RESERVED_BYTES_FIELD_NUMBER: _builtins.int
     HAS_EXECUTOR_FIELD_NUMBER: _builtins.int
     AFFORDABLE_POOL_SIZE_FIELD_NUMBER: _builtins.int
+    EXECUTOR_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     round: _builtins.int
     """The last round that the follower has received."""
@@ -408,9 +406,9 @@ class AppendEntriesResponse(_message.Message):
     execution_fails: _builtins.bool
     """The follower's replicator cannot execute operations: it is disconnected, or its executor fails."""
     replicator_feature_level: _builtins.int
-    """The highest feature level that the follower's replicator supports; 0 while it is not connected, and from old versions."""
+    """The highest feature level that the follower's replicator supports; 0 while it is not connected."""
     retain_all: _builtins.bool
-    """The follower keeps its whole log (--retain-all)."""
+    """The follower keeps its history."""
     history_after_log_index: _builtins.int
     """With retain_all: the follower's log on disk begins after this log index."""
     executes_all: _builtins.bool
@@ -424,9 +422,11 @@ class AppendEntriesResponse(_message.Message):
     uncommitted. 0 from versions without such a reserve.
     """
     has_executor: _builtins.bool
-    """The sender's replicator has last reported another executor than none, so the leader refuses erasures."""
+    """The sender's replicator has last reported another executor than none. A leader that does not know the field executor reads this."""
     affordable_pool_size: _builtins.int
-    """The follower's memory limits and volumes suffice for a pool of this many open queues. Absent from old versions."""
+    """The follower's memory limits and volumes suffice for a pool of this many open queues."""
+    executor: Global___FollowerExecutor.ValueType
+    """The executor that the follower's replicator has last reported."""
     @_builtins.property
     def header(self) -> _member_pb2.Header: ...
     @_builtins.property
@@ -461,10 +461,11 @@ class AppendEntriesResponse(_message.Message):
         reserved_bytes: _builtins.int = ...,
         has_executor: _builtins.bool = ...,
         affordable_pool_size: _builtins.int | None = ...,
+        executor: Global___FollowerExecutor.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "_wants_snapshot_behind", b"_wants_snapshot_behind", "affordable_pool_size", b"affordable_pool_size", "conflict", b"conflict", "header", b"header", "wants_snapshot_behind", b"wants_snapshot_behind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "_wants_snapshot_behind", b"_wants_snapshot_behind", "affordable_pool_size", b"affordable_pool_size", "conflict", b"conflict", "disk_full", b"disk_full", "executes_all", b"executes_all", "execution_fails", b"execution_fails", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "has_executor", b"has_executor", "header", b"header", "history_after_log_index", b"history_after_log_index", "log_full", b"log_full", "match_log_index", b"match_log_index", "read_requests", b"read_requests", "received_log_index", b"received_log_index", "replicator_feature_level", b"replicator_feature_level", "reserved_bytes", b"reserved_bytes", "retain_all", b"retain_all", "round", b"round", "term", b"term", "wants_snapshot_behind", b"wants_snapshot_behind", "watched", b"watched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "_wants_snapshot_behind", b"_wants_snapshot_behind", "affordable_pool_size", b"affordable_pool_size", "conflict", b"conflict", "disk_full", b"disk_full", "executes_all", b"executes_all", "execution_fails", b"execution_fails", "executor", b"executor", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "has_executor", b"has_executor", "header", b"header", "history_after_log_index", b"history_after_log_index", "log_full", b"log_full", "match_log_index", b"match_log_index", "read_requests", b"read_requests", "received_log_index", b"received_log_index", "replicator_feature_level", b"replicator_feature_level", "reserved_bytes", b"reserved_bytes", "retain_all", b"retain_all", "round", b"round", "term", b"term", "wants_snapshot_behind", b"wants_snapshot_behind", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__affordable_pool_size: _TypeAlias = _typing.Literal["affordable_pool_size"]  # noqa: Y015
     _WhichOneofArgType__affordable_pool_size: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size"]  # noqa: Y015
@@ -691,7 +692,7 @@ Global___InstallSnapshotRequest: _TypeAlias = InstallSnapshotRequest  # noqa: Y0
 
 @_typing.final
 class HistoryOffer(_message.Message):
-    """A member with --retain-all copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
+    """A member that keeps its history copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
     these facts yet.
     """
 
@@ -702,9 +703,12 @@ class HistoryOffer(_message.Message):
     CONFIGURATION_FIELD_NUMBER: _builtins.int
     PARENT_FIELD_NUMBER: _builtins.int
     EXECUTED_BY_PARENT_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     after_log_index: _builtins.int
     """The leader's history begins after this entry, and after this operation."""
     executed_by_parent: _builtins.int
+    feature_level: _builtins.int
+    """The cluster's committed feature level; 0 if the leader does not state it."""
     @_builtins.property
     def after(self) -> _replicator_pb2.Place: ...
     @_builtins.property
@@ -723,10 +727,11 @@ class HistoryOffer(_message.Message):
         configuration: _member_pb2.Configuration | None = ...,
         parent: _replicator_pb2.Parent | None = ...,
         executed_by_parent: _builtins.int = ...,
+        feature_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "configuration", b"configuration", "parent", b"parent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "after_log_index", b"after_log_index", "configuration", b"configuration", "executed_by_parent", b"executed_by_parent", "parent", b"parent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "after_log_index", b"after_log_index", "configuration", b"configuration", "executed_by_parent", b"executed_by_parent", "feature_level", b"feature_level", "parent", b"parent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

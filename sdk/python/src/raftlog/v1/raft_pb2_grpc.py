@@ -62,11 +62,6 @@ class RaftStub(object):
                 request_serializer=raftlog_dot_v1_dot_raft__pb2.ForwardQueryRequest.SerializeToString,
                 response_deserializer=raftlog_dot_v1_dot_operations__pb2.QueryResponse.FromString,
                 )
-        self.ReportArchiver = channel.unary_unary(
-                '/raftlog.v1.Raft/ReportArchiver',
-                request_serializer=raftlog_dot_v1_dot_raft__pb2.ReportArchiverRequest.SerializeToString,
-                response_deserializer=raftlog_dot_v1_dot_raft__pb2.ReportArchiverResponse.FromString,
-                )
 
 
 class RaftServicer(object):
@@ -138,13 +133,6 @@ class RaftServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def ReportArchiver(self, request, context):
-        """Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
 
 def add_RaftServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -192,11 +180,6 @@ def add_RaftServicer_to_server(servicer, server):
                     servicer.ForwardQuery,
                     request_deserializer=raftlog_dot_v1_dot_raft__pb2.ForwardQueryRequest.FromString,
                     response_serializer=raftlog_dot_v1_dot_operations__pb2.QueryResponse.SerializeToString,
-            ),
-            'ReportArchiver': grpc.unary_unary_rpc_method_handler(
-                    servicer.ReportArchiver,
-                    request_deserializer=raftlog_dot_v1_dot_raft__pb2.ReportArchiverRequest.FromString,
-                    response_serializer=raftlog_dot_v1_dot_raft__pb2.ReportArchiverResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -359,22 +342,5 @@ class Raft(object):
         return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Raft/ForwardQuery',
             raftlog_dot_v1_dot_raft__pb2.ForwardQueryRequest.SerializeToString,
             raftlog_dot_v1_dot_operations__pb2.QueryResponse.FromString,
-            options, channel_credentials,
-            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
-
-    @staticmethod
-    def ReportArchiver(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Raft/ReportArchiver',
-            raftlog_dot_v1_dot_raft__pb2.ReportArchiverRequest.SerializeToString,
-            raftlog_dot_v1_dot_raft__pb2.ReportArchiverResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

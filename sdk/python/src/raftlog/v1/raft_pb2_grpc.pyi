@@ -58,8 +58,6 @@ class RaftStub:
     """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
     unless this member's state machine is sound.
     """
-    ReportArchiver: _grpc.UnaryUnaryMultiCallable[_raft_pb2.ReportArchiverRequest, _raft_pb2.ReportArchiverResponse]
-    """Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6."""
 
 @_typing.type_check_only
 class RaftAsyncStub(RaftStub):
@@ -89,8 +87,6 @@ class RaftAsyncStub(RaftStub):
     """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
     unless this member's state machine is sound.
     """
-    ReportArchiver: _aio.UnaryUnaryMultiCallable[_raft_pb2.ReportArchiverRequest, _raft_pb2.ReportArchiverResponse]  # type: ignore[assignment]
-    """Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6."""
 
 class RaftServicer(metaclass=_abc_1.ABCMeta):
     """For the other members of a cluster."""
@@ -171,13 +167,5 @@ class RaftServicer(metaclass=_abc_1.ABCMeta):
         """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
         unless this member's state machine is sound.
         """
-
-    @_abc_1.abstractmethod
-    def ReportArchiver(
-        self,
-        request: _raft_pb2.ReportArchiverRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_raft_pb2.ReportArchiverResponse, _abc.Awaitable[_raft_pb2.ReportArchiverResponse]]:
-        """Tells the leader of the call of an archiver, because an old archiver holds back the first use of feature level 6."""
 
 def add_RaftServicer_to_server(servicer: RaftServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -178,6 +178,8 @@ class HistoryQuestion(_message.Message):
     ERASURE_FIELD_NUMBER: _builtins.int
     CUTOFFS_IN_CLUSTER_FIELD_NUMBER: _builtins.int
     FIRED_BEFORE_ERASURE_FIELD_NUMBER: _builtins.int
+    WITHDRAWN_SETTINGS_FIELD_NUMBER: _builtins.int
+    OLD_IMPORTS_FIELD_NUMBER: _builtins.int
     SCHEDULE_OUTCOMES_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     to_index: _builtins.int
@@ -193,8 +195,10 @@ class HistoryQuestion(_message.Message):
     """All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter."""
     cutoffs_in_cluster: _builtins.int
     """The replicator's cutoffs, as HistoryPart.cutoffs, if it belongs to the cluster with this ID. Selection and indexes do not matter."""
-    fired_before_erasure: _builtins.bool
-    """The operations from from_index on that schedules have fired which the $erase at to_index selects, as HistoryPart.indexes."""
+    fired_before_erasure: _builtins.int
+    """The operations from from_index to to_index to which schedules have copied what the $erase at this index selects, as
+    HistoryPart.indexes.
+    """
     @_builtins.property
     def filter(self) -> _consumers_pb2.ConsumerFilter: ...
     @_builtins.property
@@ -204,6 +208,14 @@ class HistoryQuestion(_message.Message):
     @_builtins.property
     def erasure(self) -> _erasures_pb2.GetErasureRequest:
         """The progress of this erasure, as HistoryPart.erasure, once to_index is committed. The selection does not matter."""
+
+    @_builtins.property
+    def withdrawn_settings(self) -> _erasures_pb2.EraseRequest:
+        """The cancelled or replaced settings in the range that this erasure by time selects, as HistoryPart.indexes."""
+
+    @_builtins.property
+    def old_imports(self) -> _erasures_pb2.EraseRequest:
+        """The operations in the range that it selects by their header original-time, in the same form."""
 
     @_builtins.property
     def schedule_outcomes(self) -> Global___ScheduleOperations:
@@ -223,16 +235,18 @@ class HistoryQuestion(_message.Message):
         erasure_range: _erasures_pb2.EraseRequest | None = ...,
         erasure: _erasures_pb2.GetErasureRequest | None = ...,
         cutoffs_in_cluster: _builtins.int = ...,
-        fired_before_erasure: _builtins.bool = ...,
+        fired_before_erasure: _builtins.int = ...,
+        withdrawn_settings: _erasures_pb2.EraseRequest | None = ...,
+        old_imports: _erasures_pb2.EraseRequest | None = ...,
         schedule_outcomes: Global___ScheduleOperations | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "old_imports", b"old_imports", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted", "withdrawn_settings", b"withdrawn_settings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "cutoffs_in_cluster", b"cutoffs_in_cluster", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "fired_before_erasure", b"fired_before_erasure", "from_index", b"from_index", "old_imports", b"old_imports", "operations_bytes", b"operations_bytes", "schedule_outcomes", b"schedule_outcomes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted", "withdrawn_settings", b"withdrawn_settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_selection: _TypeAlias = _typing.Literal["filter", "subject"]  # noqa: Y015
     _WhichOneofArgType_selection: _TypeAlias = _typing.Literal["selection", b"selection"]  # noqa: Y015
-    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy", "erasure_range", "erasure", "cutoffs_in_cluster", "fired_before_erasure", "schedule_outcomes"]  # noqa: Y015
+    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy", "erasure_range", "erasure", "cutoffs_in_cluster", "fired_before_erasure", "withdrawn_settings", "old_imports", "schedule_outcomes"]  # noqa: Y015
     _WhichOneofArgType_wanted: _TypeAlias = _typing.Literal["wanted", b"wanted"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_selection) -> _WhichOneofReturnType_selection | None: ...
@@ -301,7 +315,7 @@ class HistoryPart(_message.Message):
 
     @_builtins.property
     def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """With range, the settings of schedules that the erasure has to select too. Otherwise fired operations."""
+        """With range, the settings of schedules that the erasure has to select too. Otherwise the operations that were found."""
 
     @_builtins.property
     def schedule_outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduleOperationOutcome]: ...
@@ -358,17 +372,21 @@ class ScheduleOperationOutcome(_message.Message):
 
     DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
     CANCELLED_FIELD_NUMBER: _builtins.int
+    MAY_HAVE_CHANGED_FIELD_NUMBER: _builtins.int
     due_time_micros: _builtins.int
     cancelled: _builtins.bool
+    may_have_changed: _builtins.bool
+    """Operations that the outcome depends on may have expired or been erased since, so an earlier response may have been another."""
     def __init__(
         self,
         *,
         due_time_micros: _builtins.int = ...,
         cancelled: _builtins.bool = ...,
+        may_have_changed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancelled", b"cancelled", "due_time_micros", b"due_time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancelled", b"cancelled", "due_time_micros", b"due_time_micros", "may_have_changed", b"may_have_changed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -407,6 +425,7 @@ class CopiedOperations(_message.Message):
     MORE_FOLLOW_FIELD_NUMBER: _builtins.int
     AUDITED_FIELD_NUMBER: _builtins.int
     CUTOFFS_FIELD_NUMBER: _builtins.int
+    SOURCE_BASE_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     last_index: _builtins.int
     source_commit_index: _builtins.int
@@ -423,6 +442,10 @@ class CopiedOperations(_message.Message):
         that was asked for.
         """
 
+    @_builtins.property
+    def source_base(self) -> Global___Place:
+        """Instead of operations: the source lacks the first that was asked for, and keeps all after this one."""
+
     def __init__(
         self,
         *,
@@ -433,10 +456,11 @@ class CopiedOperations(_message.Message):
         more_follow: _builtins.bool = ...,
         audited: _builtins.bool = ...,
         cutoffs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        source_base: Global___Place | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["source_base", b"source_base"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["audited", b"audited", "cutoffs", b"cutoffs", "first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["audited", b"audited", "cutoffs", b"cutoffs", "first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_base", b"source_base", "source_commit_index", b"source_commit_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -532,7 +556,7 @@ class ConsumerCall(_message.Message):
     commit_index: _builtins.int
     """The leader's commit index when the call arrived. The answer takes the operations up to it into account."""
     affordable_pool_size: _builtins.int
-    """The memory limits and volumes of all members suffice for a pool of this many open queues. Absent from old versions."""
+    """The memory limits and volumes of all members suffice for a pool of this many open queues."""
     @_builtins.property
     def caller(self) -> Global___ConsumerCaller: ...
     @_builtins.property
@@ -580,19 +604,14 @@ class ConsumerCall(_message.Message):
         pause: _consumers_pb2.PauseConsumerRequest | None = ...,
         resume: _consumers_pb2.ResumeConsumerRequest | None = ...,
         redeliver: _consumers_pb2.RedeliverRequest | None = ...,
-        affordable_pool_size: _builtins.int | None = ...,
+        affordable_pool_size: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "acknowledge", b"acknowledge", "affordable_pool_size", b"affordable_pool_size", "caller", b"caller", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size", "acknowledge", b"acknowledge", "affordable_pool_size", b"affordable_pool_size", "caller", b"caller", "commit_index", b"commit_index", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "member_id", b"member_id", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "affordable_pool_size", b"affordable_pool_size", "caller", b"caller", "commit_index", b"commit_index", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "member_id", b"member_id", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__affordable_pool_size: _TypeAlias = _typing.Literal["affordable_pool_size"]  # noqa: Y015
-    _WhichOneofArgType__affordable_pool_size: _TypeAlias = _typing.Literal["_affordable_pool_size", b"_affordable_pool_size"]  # noqa: Y015
     _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["declare", "get", "list", "delete", "pull", "acknowledge", "queues", "retry", "drop", "reset", "pause", "resume", "redeliver"]  # noqa: Y015
     _WhichOneofArgType_request: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
-    @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__affordable_pool_size) -> _WhichOneofReturnType__affordable_pool_size | None: ...
-    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_request) -> _WhichOneofReturnType_request | None: ...
 
 Global___ConsumerCall: _TypeAlias = ConsumerCall  # noqa: Y015
@@ -629,7 +648,7 @@ class ConsumerCaller(_message.Message):
 
     @_builtins.property
     def names_in_rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Those of them to which a rule gives consume, read or admin. Empty below feature level 5."""
+        """Those of them to which a rule gives consume, read or admin."""
 
     def __init__(
         self,
@@ -862,7 +881,6 @@ class ReplicateLogRequest(_message.Message):
 
     HELLO_FIELD_NUMBER: _builtins.int
     START_FIELD_NUMBER: _builtins.int
-    FEED_FIELD_NUMBER: _builtins.int
     READ_INDEX_FIELD_NUMBER: _builtins.int
     TAKE_SNAPSHOT_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
@@ -876,18 +894,21 @@ class ReplicateLogRequest(_message.Message):
     OUTPUTS_WANTED_FIELD_NUMBER: _builtins.int
     SEAL_HISTORY_FIELD_NUMBER: _builtins.int
     COPIED_FIELD_NUMBER: _builtins.int
-    REJECT_OLD_ARCHIVERS_FIELD_NUMBER: _builtins.int
     CUTOFFS_FIELD_NUMBER: _builtins.int
-    reject_old_archivers: _builtins.bool
-    """A committed entry has used a feature of level 6. Sent once on each stream, before the commit index of any later operation."""
+    FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
+    STATE_SNAPSHOT_FIELD_NUMBER: _builtins.int
     cutoffs: _builtins.bytes
     """Committed cutoffs, encoded like HistoryPart.cutoffs. While a disk is full, they come ahead of their $expire operation."""
+    feature_level: _builtins.int
+    """The cluster's feature level, which archivers have to support. No operation that the replicator knows to be committed has a higher
+    level. It precedes the commit index of any operation that follows a raise, and does not hold for copied operations that follow it.
+    """
+    state_snapshot: _builtins.int
+    """The last operation of the node's newest snapshot, if a state machine can restart from that; otherwise 0."""
     @_builtins.property
     def hello(self) -> Global___NodeHello: ...
     @_builtins.property
     def start(self) -> Global___Start: ...
-    @_builtins.property
-    def feed(self) -> Global___Feed: ...
     @_builtins.property
     def read_index(self) -> Global___ReadIndexAnswer: ...
     @_builtins.property
@@ -919,7 +940,6 @@ class ReplicateLogRequest(_message.Message):
         *,
         hello: Global___NodeHello | None = ...,
         start: Global___Start | None = ...,
-        feed: Global___Feed | None = ...,
         read_index: Global___ReadIndexAnswer | None = ...,
         take_snapshot: Global___TakeSnapshot | None = ...,
         restore: Global___SnapshotChunk | None = ...,
@@ -933,14 +953,15 @@ class ReplicateLogRequest(_message.Message):
         outputs_wanted: Global___OutputsWanted | None = ...,
         seal_history: Global___SealHistory | None = ...,
         copied: Global___CopiedOperations | None = ...,
-        reject_old_archivers: _builtins.bool = ...,
         cutoffs: _builtins.bytes = ...,
+        feature_level: _builtins.int = ...,
+        state_snapshot: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feature_level", b"feature_level", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "state_snapshot", b"state_snapshot", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "reject_old_archivers", b"reject_old_archivers", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "cutoffs", b"cutoffs", "feature_level", b"feature_level", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "state_snapshot", b"state_snapshot", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "reject_old_archivers", "cutoffs"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied", "cutoffs", "feature_level", "state_snapshot"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -956,15 +977,10 @@ class NodeHello(_message.Message):
     MEMBER_ID_FIELD_NUMBER: _builtins.int
     NODE_FIELD_NUMBER: _builtins.int
     PARENT_FIELD_NUMBER: _builtins.int
-    PROTOCOL_VERSION_FIELD_NUMBER: _builtins.int
     LOG_START_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     member_id: _builtins.int
     node: _builtins.int
-    protocol_version: _builtins.int
-    """0: an old version, to which the replicator sends neither Results nor ExecutorStatus. 1: the node supports both. 2: the node also sends
-    Leading to a replicator that executes on the leader only.
-    """
     @_builtins.property
     def parent(self) -> Global___Parent:
         """Set if the cluster was recovered from another cluster and continues its operations."""
@@ -980,12 +996,11 @@ class NodeHello(_message.Message):
         member_id: _builtins.int = ...,
         node: _builtins.int = ...,
         parent: Global___Parent | None = ...,
-        protocol_version: _builtins.int = ...,
         log_start: Global___Place | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["log_start", b"log_start", "parent", b"parent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "log_start", b"log_start", "member_id", b"member_id", "node", b"node", "parent", b"parent", "protocol_version", b"protocol_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "log_start", b"log_start", "member_id", b"member_id", "node", b"node", "parent", b"parent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1031,6 +1046,7 @@ class Start(_message.Message):
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FROM_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FOLLOWS_FIELD_NUMBER: _builtins.int
+    NEW_MEMBER_AFTER_FIELD_NUMBER: _builtins.int
     resume_from: _builtins.int
     """The next operation that the node will send. The replicator's log matches up to the operation before it."""
     cut_to: _builtins.int
@@ -1045,6 +1061,8 @@ class Start(_message.Message):
     """The answer to Position.awaits_snapshot: the replicator still executes nothing, because a snapshot for its executor may follow, on this
     stream or a later one.
     """
+    new_member_after: _builtins.int
+    """The replicator is new or was emptied, and copies the operations up to this index, which a snapshot covers; otherwise 0."""
     @_builtins.property
     def restore(self) -> Global___Snapshot:
         """The node has compacted operations that the replicator needs. The replicator drops its log and restores this snapshot, which follows
@@ -1053,7 +1071,7 @@ class Start(_message.Message):
 
     @_builtins.property
     def begin_after(self) -> Global___Place:
-        """The replicator has no operation, and the history of its member begins after this position. Only sent after SealHistory."""
+        """The history of the replicator's member begins after this position, so it drops what it has. Only sent after SealHistory."""
 
     def __init__(
         self,
@@ -1066,10 +1084,11 @@ class Start(_message.Message):
         commit_index: _builtins.int = ...,
         attributes_from: _builtins.int = ...,
         snapshot_follows: _builtins.bool = ...,
+        new_member_after: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "begin_after", b"begin_after", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "wait_until", b"wait_until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "attributes_from", b"attributes_from", "begin_after", b"begin_after", "commit_index", b"commit_index", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "snapshot_follows", b"snapshot_follows", "wait_until", b"wait_until"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "attributes_from", b"attributes_from", "begin_after", b"begin_after", "commit_index", b"commit_index", "cut_to", b"cut_to", "new_member_after", b"new_member_after", "restore", b"restore", "resume_from", b"resume_from", "snapshot_follows", b"snapshot_follows", "wait_until", b"wait_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["resume_from", "cut_to", "wait_until", "restore", "begin_after"]  # noqa: Y015
     _WhichOneofArgType_action: _TypeAlias = _typing.Literal["action", b"action"]  # noqa: Y015
@@ -1078,42 +1097,8 @@ class Start(_message.Message):
 Global___Start: _TypeAlias = Start  # noqa: Y015
 
 @_typing.final
-class Feed(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    OPERATIONS_FIELD_NUMBER: _builtins.int
-    COMMIT_INDEX_FIELD_NUMBER: _builtins.int
-    TRACES_FIELD_NUMBER: _builtins.int
-    commit_index: _builtins.int
-    """The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
-    stream.
-    """
-    @_builtins.property
-    def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicatedOperation]:
-        """Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index."""
-
-    @_builtins.property
-    def traces(self) -> _containers.RepeatedCompositeFieldContainer[_trace_pb2.OperationTrace]:
-        """The trace contexts of these operations."""
-
-    def __init__(
-        self,
-        *,
-        operations: _abc.Iterable[Global___ReplicatedOperation] | None = ...,
-        commit_index: _builtins.int = ...,
-        traces: _abc.Iterable[_trace_pb2.OperationTrace] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "operations", b"operations", "traces", b"traces"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___Feed: _TypeAlias = Feed  # noqa: Y015
-
-@_typing.final
 class PackedFeed(_message.Message):
-    """Instead of Feed, if the response headers of the stream contain raftlog-packed-feed. It has the same meaning, and costs less CPU time."""
+    """Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1121,6 +1106,7 @@ class PackedFeed(_message.Message):
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     TRACES_FIELD_NUMBER: _builtins.int
+    RESTORED_THROUGH_FIELD_NUMBER: _builtins.int
     entries: _builtins.bytes
     """The entries with the operations, as in packed_entries of AppendEntriesRequest, but without sessions and idempotency keys. Each has an
     operation at or after first_index.
@@ -1128,9 +1114,15 @@ class PackedFeed(_message.Message):
     first_index: _builtins.int
     """The first operation that is fed. The replicator already has earlier operations of the first entry."""
     commit_index: _builtins.int
-    """As in Feed."""
+    """The lowest of the node's commit index, the last operation on its disk, and the last operation that it has sent or matched on this
+    stream.
+    """
+    restored_through: _builtins.int
+    """A restore has written the operations up to this index. Entries cannot mark tombstones, so there their content does."""
     @_builtins.property
-    def traces(self) -> _containers.RepeatedCompositeFieldContainer[_trace_pb2.OperationTrace]: ...
+    def traces(self) -> _containers.RepeatedCompositeFieldContainer[_trace_pb2.OperationTrace]:
+        """The trace contexts of these operations."""
+
     def __init__(
         self,
         *,
@@ -1138,60 +1130,15 @@ class PackedFeed(_message.Message):
         first_index: _builtins.int = ...,
         commit_index: _builtins.int = ...,
         traces: _abc.Iterable[_trace_pb2.OperationTrace] | None = ...,
+        restored_through: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "first_index", b"first_index", "traces", b"traces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "first_index", b"first_index", "restored_through", b"restored_through", "traces", b"traces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PackedFeed: _TypeAlias = PackedFeed  # noqa: Y015
-
-@_typing.final
-class ReplicatedOperation(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    INDEX_FIELD_NUMBER: _builtins.int
-    TERM_FIELD_NUMBER: _builtins.int
-    RUNNING_HASH_FIELD_NUMBER: _builtins.int
-    DATA_FIELD_NUMBER: _builtins.int
-    ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
-    TIME_MICROS_FIELD_NUMBER: _builtins.int
-    SUBMITTER_FIELD_NUMBER: _builtins.int
-    ENVELOPE_FIELD_NUMBER: _builtins.int
-    SUBMISSION_CONTINUES_FIELD_NUMBER: _builtins.int
-    index: _builtins.int
-    term: _builtins.int
-    running_hash: _builtins.int
-    """Running hash over all operations up to and including this operation."""
-    data: _builtins.bytes
-    attributes_hash: _builtins.int
-    """As in LoggedOperation. An operation has the following fields exactly if this is not 0."""
-    time_micros: _builtins.int
-    submitter: _builtins.bytes
-    envelope: _builtins.bytes
-    """Subject and headers, in the encoding of the log on disk."""
-    submission_continues: _builtins.bool
-    def __init__(
-        self,
-        *,
-        index: _builtins.int = ...,
-        term: _builtins.int = ...,
-        running_hash: _builtins.int = ...,
-        data: _builtins.bytes = ...,
-        attributes_hash: _builtins.int = ...,
-        time_micros: _builtins.int = ...,
-        submitter: _builtins.bytes = ...,
-        envelope: _builtins.bytes = ...,
-        submission_continues: _builtins.bool = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "envelope", b"envelope", "index", b"index", "running_hash", b"running_hash", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___ReplicatedOperation: _TypeAlias = ReplicatedOperation  # noqa: Y015
 
 @_typing.final
 class TakeSnapshot(_message.Message):
@@ -1421,7 +1368,7 @@ Global___Leading: _TypeAlias = Leading  # noqa: Y015
 @_typing.final
 class CommittedParking(_message.Message):
     """The committed set of operations that are parked, dropped or skipped. It belongs to the Leading that follows, and to later ones until the
-    next CommittedParking. Sent only to replicators that support feature level 3.
+    next CommittedParking.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1485,7 +1432,7 @@ Global___ParkingReport: _TypeAlias = ParkingReport  # noqa: Y015
 
 @_typing.final
 class ConsumersControl(_message.Message):
-    """Lets the leader's replicator serve consumers, from feature level 4 on. An epoch lasts from begin until end, or the end of the stream."""
+    """Lets the leader's replicator serve consumers. An epoch lasts from begin until end, or the end of the stream."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1497,8 +1444,8 @@ class ConsumersControl(_message.Message):
     END_FIELD_NUMBER: _builtins.int
     LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
     REVIEW_EXPIRY_FIELD_NUMBER: _builtins.int
-    OPEN_GATE_LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
     SCHEDULES_SETTLED_FIELD_NUMBER: _builtins.int
+    CLOCK_CORRECTIONS_FIELD_NUMBER: _builtins.int
     load: _builtins.bytes
     """A part of the committed table for the next epoch, as changes of an empty table, in the encoding of the log."""
     begin: _builtins.int
@@ -1511,14 +1458,12 @@ class ConsumersControl(_message.Message):
     """The node is about to hand over its leadership, and waits briefly for the last checkpoint."""
     end: _builtins.bool
     log_time_micros: _builtins.int
-    """The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
-    comes before begin, or when the level is raised, and then every few seconds.
-    """
-    open_gate_log_time_micros: _builtins.int
-    """Instead of log_time_micros while the features of level 6 may be used. The time is sent at once when that changes."""
+    """The time of the log, as Unix time in microseconds. It comes before begin, and then every few seconds."""
+    clock_corrections: _builtins.bytes
+    """How waits have to be corrected for wrong clocks. It comes before a log_time_micros if it has changed. Empty means not at all."""
     @_builtins.property
     def review_expiry(self) -> Global___ExpiryReviewRequest:
-        """Only from feature level 6 on. The first request comes before begin, unless the log cannot have a cutoff yet."""
+        """The first request comes before begin, unless the log cannot have a cutoff yet."""
 
     @_builtins.property
     def schedules_settled(self) -> Global___ScheduleBatchResponse:
@@ -1535,14 +1480,14 @@ class ConsumersControl(_message.Message):
         end: _builtins.bool = ...,
         log_time_micros: _builtins.int = ...,
         review_expiry: Global___ExpiryReviewRequest | None = ...,
-        open_gate_log_time_micros: _builtins.int = ...,
         schedules_settled: Global___ScheduleBatchResponse | None = ...,
+        clock_corrections: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "clock_corrections", b"clock_corrections", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "open_gate_log_time_micros", b"open_gate_log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "clock_corrections", b"clock_corrections", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros", "review_expiry", b"review_expiry", "schedules_settled", b"schedules_settled"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros", "review_expiry", "open_gate_log_time_micros", "schedules_settled"]  # noqa: Y015
+    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros", "review_expiry", "schedules_settled", "clock_corrections"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
@@ -1563,7 +1508,7 @@ class ConsumersCheckpoint(_message.Message):
     changes: _builtins.bytes
     """At most 1 MiB, in the encoding of the log."""
     last: _builtins.bool
-    """The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked."""
+    """The end of the answer to handover, which may have no changes. A replicator that stops sends it unasked."""
     expiry: _builtins.bytes
     """Instead of changes: the data of an $expire operation. The node confirms it like a checkpoint, even if it may not append it."""
     def __init__(
@@ -1596,6 +1541,7 @@ class ExpiryReviewRequest(_message.Message):
     BLOCKED_FIELD_NUMBER: _builtins.int
     LATER_RECORD_FIELD_NUMBER: _builtins.int
     MEMBER_CUTOFFS_FIELD_NUMBER: _builtins.int
+    CLOCK_CORRECTIONS_FIELD_NUMBER: _builtins.int
     grace_micros: _builtins.int
     time_micros: _builtins.int
     """The time of the log, as Unix time in microseconds."""
@@ -1609,6 +1555,8 @@ class ExpiryReviewRequest(_message.Message):
     """The data of the last committed $expire operation, if that is after commit_index. Each rule has the time of its announcement."""
     member_cutoffs: _builtins.bytes
     """The cutoffs that members have reported, encoded like HistoryPart.cutoffs."""
+    clock_corrections: _builtins.bytes
+    """As in ConsumersControl."""
     @_builtins.property
     def rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """As values of --expire."""
@@ -1624,10 +1572,11 @@ class ExpiryReviewRequest(_message.Message):
         blocked: _builtins.bool = ...,
         later_record: _builtins.bytes = ...,
         member_cutoffs: _builtins.bytes = ...,
+        clock_corrections: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "commit_index", b"commit_index", "grace_micros", b"grace_micros", "later_record", b"later_record", "member_cutoffs", b"member_cutoffs", "rules", b"rules", "time_micros", b"time_micros", "wait_micros", b"wait_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "clock_corrections", b"clock_corrections", "commit_index", b"commit_index", "grace_micros", b"grace_micros", "later_record", b"later_record", "member_cutoffs", b"member_cutoffs", "rules", b"rules", "time_micros", b"time_micros", "wait_micros", b"wait_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1770,22 +1719,26 @@ class ScheduleBatchResponse(_message.Message):
     SETTLED_FIELD_NUMBER: _builtins.int
     TIME_MICROS_FIELD_NUMBER: _builtins.int
     LAST_INDEX_FIELD_NUMBER: _builtins.int
+    CLOCK_CORRECTIONS_FIELD_NUMBER: _builtins.int
     settled: _builtins.int
     """The number of firings at the start of the batch that were appended, or whose subject has changed. The others were discarded."""
     time_micros: _builtins.int
     """The time of the log, as Unix time in microseconds."""
     last_index: _builtins.int
     """The last operation in the node's log at that time, which may be uncommitted."""
+    clock_corrections: _builtins.bytes
+    """As in ConsumersControl."""
     def __init__(
         self,
         *,
         settled: _builtins.int = ...,
         time_micros: _builtins.int = ...,
         last_index: _builtins.int = ...,
+        clock_corrections: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_index", b"last_index", "settled", b"settled", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clock_corrections", b"clock_corrections", "last_index", b"last_index", "settled", b"settled", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1863,6 +1816,7 @@ class ReplicateLogResponse(_message.Message):
     EXPIRY_FIELD_NUMBER: _builtins.int
     ARCHIVER_CALL_FIELD_NUMBER: _builtins.int
     SCHEDULES_FIELD_NUMBER: _builtins.int
+    VOLUME_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def position(self) -> Global___Position: ...
     @_builtins.property
@@ -1888,12 +1842,14 @@ class ReplicateLogResponse(_message.Message):
     @_builtins.property
     def expiry(self) -> Global___ExpiryReviewResponse: ...
     @_builtins.property
-    def archiver_call(self) -> Global___ArchiverCall:
-        """Only if the request headers of the stream contain raftlog-archiver-calls."""
-
+    def archiver_call(self) -> _status_pb2.ArchiverCall: ...
     @_builtins.property
     def schedules(self) -> Global___ScheduleBatch:
         """Only during an epoch of consumers, and once the log has a schedule."""
+
+    @_builtins.property
+    def volume(self) -> Global___VolumeUsage:
+        """Sent when it has changed, at most twice a second."""
 
     def __init__(
         self,
@@ -1910,47 +1866,52 @@ class ReplicateLogResponse(_message.Message):
         history: Global___HistoryRequest | None = ...,
         outputs: Global___EmittedOutputs | None = ...,
         expiry: Global___ExpiryReviewResponse | None = ...,
-        archiver_call: Global___ArchiverCall | None = ...,
+        archiver_call: _status_pb2.ArchiverCall | None = ...,
         schedules: Global___ScheduleBatch | None = ...,
+        volume: Global___VolumeUsage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver_call", b"archiver_call", "checkpoint", b"checkpoint", "executor", b"executor", "expiry", b"expiry", "history", b"history", "message", b"message", "outputs", b"outputs", "parking", b"parking", "position", b"position", "progress", b"progress", "query", b"query", "read_index", b"read_index", "results", b"results", "schedules", b"schedules", "snapshot", b"snapshot", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs", "expiry", "archiver_call", "schedules"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["position", "progress", "read_index", "snapshot", "query", "results", "executor", "parking", "checkpoint", "history", "outputs", "expiry", "archiver_call", "schedules", "volume"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
 Global___ReplicateLogResponse: _TypeAlias = ReplicateLogResponse  # noqa: Y015
 
 @_typing.final
-class ArchiverCall(_message.Message):
-    """The latest call of an archiver that a process knows of."""
+class VolumeUsage(_message.Message):
+    """The volume with a replicator's directory."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    OLD_FIELD_NUMBER: _builtins.int
-    NAME_FIELD_NUMBER: _builtins.int
-    AGE_MILLISECONDS_FIELD_NUMBER: _builtins.int
-    old: _builtins.bool
-    """The archiver does not support feature level 6."""
-    name: _builtins.str
-    """Tells people which archiver it is. At most 256 bytes."""
-    age_milliseconds: _builtins.int
+    BYTES_FIELD_NUMBER: _builtins.int
+    FREE_BYTES_FIELD_NUMBER: _builtins.int
+    HISTORY_BYTES_FIELD_NUMBER: _builtins.int
+    LOG_BYTES_FIELD_NUMBER: _builtins.int
+    bytes: _builtins.int
+    """Its size, and the bytes on it that processes can still use."""
+    free_bytes: _builtins.int
+    history_bytes: _builtins.int
+    """The size of the chunks and of the index of subjects."""
+    log_bytes: _builtins.int
+    """The size of the log after the chunks."""
     def __init__(
         self,
         *,
-        old: _builtins.bool = ...,
-        name: _builtins.str = ...,
-        age_milliseconds: _builtins.int = ...,
+        bytes: _builtins.int = ...,
+        free_bytes: _builtins.int = ...,
+        history_bytes: _builtins.int = ...,
+        log_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_milliseconds", b"age_milliseconds", "name", b"name", "old", b"old"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "free_bytes", b"free_bytes", "history_bytes", b"history_bytes", "log_bytes", b"log_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ArchiverCall: _TypeAlias = ArchiverCall  # noqa: Y015
+Global___VolumeUsage: _TypeAlias = VolumeUsage  # noqa: Y015
 
 @_typing.final
 class Results(_message.Message):
@@ -1993,9 +1954,7 @@ class OperationResult(_message.Message):
     skipped: _builtins.bool
     """Whether the operation was given up instead of executed; absent if that is unknown."""
     not_executed: _executor_pb2.ExecutionOutcome.ValueType
-    """Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed, and
-    from old versions.
-    """
+    """Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed."""
     def __init__(
         self,
         *,
@@ -2064,12 +2023,12 @@ class Position(_message.Message):
     NEEDS_STATE_FIELD_NUMBER: _builtins.int
     ON_LEADER_FIELD_NUMBER: _builtins.int
     CLIENT_PORT_FIELD_NUMBER: _builtins.int
-    FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
-    RETAIN_ALL_FIELD_NUMBER: _builtins.int
     EXECUTES_ALL_FIELD_NUMBER: _builtins.int
     AWAITS_SNAPSHOT_FIELD_NUMBER: _builtins.int
-    HAS_PROMISED_FIELD_NUMBER: _builtins.int
     DIRECTORY_FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
+    CAP_FIELD_NUMBER: _builtins.int
+    BASE_FIELD_NUMBER: _builtins.int
+    LACKING_INDEX_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 if no node has ever connected to the replicator."""
     member_id: _builtins.int
@@ -2081,24 +2040,26 @@ class Position(_message.Message):
     """The replicator executes only while its node leads, according to Leading."""
     client_port: _builtins.int
     """The TCP port at which the replicator serves clients."""
-    feature_level_max: _builtins.int
-    """The highest feature level that the replicator supports; 0 stands for 1."""
-    retain_all: _builtins.bool
-    """The replicator drops no operation (--retain-all)."""
     executes_all: _builtins.bool
     """The replicator must not skip operations by restoring a snapshot, as long as its node runs."""
     awaits_snapshot: _builtins.bool
     """The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it."""
-    has_promised: _builtins.bool
-    """It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either."""
     directory_feature_level: _builtins.int
     """As in ReplicatorStatus."""
+    lacking_index: _builtins.int
+    """With awaits_snapshot: the log lacks this operation, which the executor needs, so only a snapshot that covers it helps; otherwise 0."""
     @_builtins.property
     def last(self) -> Global___Place: ...
     @_builtins.property
     def commit(self) -> Global___Place: ...
     @_builtins.property
     def executed(self) -> Global___Place: ...
+    @_builtins.property
+    def cap(self) -> _status_pb2.RetentionCap: ...
+    @_builtins.property
+    def base(self) -> Global___Place:
+        """The log begins after this operation."""
+
     def __init__(
         self,
         *,
@@ -2111,16 +2072,16 @@ class Position(_message.Message):
         needs_state: _builtins.bool = ...,
         on_leader: _builtins.bool = ...,
         client_port: _builtins.int = ...,
-        feature_level_max: _builtins.int = ...,
-        retain_all: _builtins.bool = ...,
         executes_all: _builtins.bool = ...,
         awaits_snapshot: _builtins.bool = ...,
-        has_promised: _builtins.bool = ...,
         directory_feature_level: _builtins.int = ...,
+        cap: _status_pb2.RetentionCap | None = ...,
+        base: Global___Place | None = ...,
+        lacking_index: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "executed", b"executed", "last", b"last"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "cap", b"cap", "commit", b"commit", "executed", b"executed", "last", b"last"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "directory_feature_level", b"directory_feature_level", "executed", b"executed", "executes_all", b"executes_all", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "has_promised", b"has_promised", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader", "retain_all", b"retain_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "base", b"base", "cap", b"cap", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "directory_feature_level", b"directory_feature_level", "executed", b"executed", "executes_all", b"executes_all", "first_index", b"first_index", "lacking_index", b"lacking_index", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2142,6 +2103,7 @@ class Progress(_message.Message):
     WATCHED_FIELD_NUMBER: _builtins.int
     LAST_OUTPUT_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
+    WANTED_SNAPSHOT_INDEX_FIELD_NUMBER: _builtins.int
     last_index: _builtins.int
     commit_index: _builtins.int
     executed_index: _builtins.int
@@ -2152,9 +2114,9 @@ class Progress(_message.Message):
     is its own term.
     """
     first_index: _builtins.int
-    """The first operation in the log, or the next if the log is empty. 0 from old versions."""
+    """The first operation in the log, or the next if the log is empty."""
     disk_full: _builtins.bool
-    """The replicator's disk is full. With retain_all, its node then counts as full."""
+    """The replicator's disk is full. If it keeps its history, its node then counts as full."""
     wake_at_micros: _builtins.int
     """The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown."""
     parking_version: _builtins.int
@@ -2163,6 +2125,8 @@ class Progress(_message.Message):
     """Clients watch this replicator. Unless the load is high, the node reports commits without delay."""
     last_output: _builtins.int
     """The number of the state machine's newest output; 0 if it has none, or is not connected."""
+    wanted_snapshot_index: _builtins.int
+    """Expiry frees the operations up to this index only once a snapshot of the state machine covers them; otherwise 0."""
     @_builtins.property
     def history(self) -> _status_pb2.KeptHistory:
         """Present once the replicator's promise to keep all operations is on its disk."""
@@ -2182,10 +2146,11 @@ class Progress(_message.Message):
         watched: _builtins.bool = ...,
         last_output: _builtins.int = ...,
         history: _status_pb2.KeptHistory | None = ...,
+        wanted_snapshot_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["history", b"history"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "history", b"history", "last_index", b"last_index", "last_output", b"last_output", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros", "watched", b"watched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "history", b"history", "last_index", b"last_index", "last_output", b"last_output", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros", "wanted_snapshot_index", b"wanted_snapshot_index", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2193,13 +2158,13 @@ Global___Progress: _TypeAlias = Progress  # noqa: Y015
 
 @_typing.final
 class SealHistory(_message.Message):
-    """Feature level 5 is committed, so a replicator with --retain-all stores its history in chunks. Sent once on each stream."""
+    """Feature level 5 is committed, so the replicator stores its history in chunks. Sent once on each stream."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     RETAIN_ALL_FIELD_NUMBER: _builtins.int
     retain_all: _builtins.bool
-    """The node has --retain-all."""
+    """The node has --retain-all, so the replicator drops nothing even if it has a cap."""
     def __init__(
         self,
         *,

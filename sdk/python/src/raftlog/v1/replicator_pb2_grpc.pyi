@@ -30,6 +30,10 @@ GRPC_VERSION: str
 class ReplicatorStub:
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
     answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+
+    A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+    request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+    version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
     """
 
     @_typing.overload
@@ -57,6 +61,10 @@ class ReplicatorStub:
 class ReplicatorAsyncStub(ReplicatorStub):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
     answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+
+    A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+    request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+    version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -80,6 +88,10 @@ class ReplicatorAsyncStub(ReplicatorStub):
 class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
     answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
+
+    A node and its replicator have the same version, so this service may change with every version. Only the check stays: the headers of the
+    request and of the response of ReplicateLog state the version in raftlog-version, and the node sends its hello once it has seen its own
+    version there. The messages that members pass on to each other, such as HistoryQuestion, do cross versions.
     """
 
     @_abc_1.abstractmethod

@@ -128,6 +128,7 @@ class AppliedOperation(_message.Message):
     TIME_MICROS_FIELD_NUMBER: _builtins.int
     SUBMITTER_FIELD_NUMBER: _builtins.int
     SUBMISSION_CONTINUES_FIELD_NUMBER: _builtins.int
+    DERIVED_ID_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -139,6 +140,8 @@ class AppliedOperation(_message.Message):
     """The identity of the client; empty for anonymous clients, and for operations from before feature level 3. "state-machine" for an output."""
     submission_continues: _builtins.bool
     """The next operation belongs to the same submission. False for the last operation of a submission."""
+    derived_id: _builtins.str
+    """As in LoggedOperation. If it is not empty, it takes the place of index and time in the cause of an output."""
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -152,10 +155,11 @@ class AppliedOperation(_message.Message):
         time_micros: _builtins.int = ...,
         submitter: _builtins.str = ...,
         submission_continues: _builtins.bool = ...,
+        derived_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "headers", b"headers", "index", b"index", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "derived_id", b"derived_id", "headers", b"headers", "index", b"index", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -543,10 +547,15 @@ class StateMachineOutput(_message.Message):
     DATA_FIELD_NUMBER: _builtins.int
     SUBJECT_FIELD_NUMBER: _builtins.int
     HEADERS_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
     data: _builtins.bytes
     """At least 1 byte, and at most 1 MiB together with subject and headers."""
     subject: _builtins.str
     """At most 256 bytes without control characters, not beginning with "$"; may be empty."""
+    cause: _builtins.str
+    """Tells this output from all others with the same content, and is the same whenever it is emitted again after a restore: such as the
+    key and the deadline of a timer, and a count. The output's ID comes from it. If it is empty, the ID is INDEX-TIME.
+    """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """At most 16, with 4 KiB of names and values. Names consist of a-z, 0-9 and "-". Values have no control characters."""
@@ -557,10 +566,11 @@ class StateMachineOutput(_message.Message):
         data: _builtins.bytes = ...,
         subject: _builtins.str = ...,
         headers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        cause: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "headers", b"headers", "subject", b"subject"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "data", b"data", "headers", b"headers", "subject", b"subject"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -56,11 +56,9 @@ class _ExpiryObstacleKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Ex
     DESCRIPTOR: _descriptor.EnumDescriptor
     EXPIRY_OBSTACLE_KIND_UNSPECIFIED: _ExpiryObstacleKind.ValueType  # 0
     EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL: _ExpiryObstacleKind.ValueType  # 1
-    """The cluster is below feature level 6."""
+    """A member has another executor than none, and the feature level is too low for that."""
     EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE: _ExpiryObstacleKind.ValueType  # 2
-    """A member lacks --retain-all, or has an executor."""
-    EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER: _ExpiryObstacleKind.ValueType  # 3
-    """An archiver that does not support feature level 6 has called recently."""
+    """A voter drops old operations. A leader of version 0.5.0 also reports this for any executor but none."""
     EXPIRY_OBSTACLE_KIND_NO_REPLICATOR: _ExpiryObstacleKind.ValueType  # 4
     """The leader waits for the report of a replicator."""
     EXPIRY_OBSTACLE_KIND_RESERVE_USED: _ExpiryObstacleKind.ValueType  # 5
@@ -70,11 +68,9 @@ class ExpiryObstacleKind(_ExpiryObstacleKind, metaclass=_ExpiryObstacleKindEnumT
 
 EXPIRY_OBSTACLE_KIND_UNSPECIFIED: ExpiryObstacleKind.ValueType  # 0
 EXPIRY_OBSTACLE_KIND_FEATURE_LEVEL: ExpiryObstacleKind.ValueType  # 1
-"""The cluster is below feature level 6."""
+"""A member has another executor than none, and the feature level is too low for that."""
 EXPIRY_OBSTACLE_KIND_NO_EVENT_STORE: ExpiryObstacleKind.ValueType  # 2
-"""A member lacks --retain-all, or has an executor."""
-EXPIRY_OBSTACLE_KIND_OLD_ARCHIVER: ExpiryObstacleKind.ValueType  # 3
-"""An archiver that does not support feature level 6 has called recently."""
+"""A voter drops old operations. A leader of version 0.5.0 also reports this for any executor but none."""
 EXPIRY_OBSTACLE_KIND_NO_REPLICATOR: ExpiryObstacleKind.ValueType  # 4
 """The leader waits for the report of a replicator."""
 EXPIRY_OBSTACLE_KIND_RESERVE_USED: ExpiryObstacleKind.ValueType  # 5
@@ -177,6 +173,10 @@ class _NotReadyKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_NotReady
     NOT_READY_KIND_NO_LEADER: _NotReadyKind.ValueType  # 6
     """Within the election timeout, the node has not heard from a leader or, if it leads, from a majority."""
     NOT_READY_KIND_REPLICATOR_DISCONNECTED: _NotReadyKind.ValueType  # 7
+    NOT_READY_KIND_FEATURE_LEVEL: _NotReadyKind.ValueType  # 8
+    """The cluster is below the feature levels at which the node serves."""
+    NOT_READY_KIND_REPLICATOR_VERSION: _NotReadyKind.ValueType  # 9
+    """The node and its replicator have different versions."""
 
 class NotReadyKind(_NotReadyKind, metaclass=_NotReadyKindEnumTypeWrapper): ...
 
@@ -195,6 +195,10 @@ NOT_READY_KIND_NOT_IN_CONFIGURATION: NotReadyKind.ValueType  # 5
 NOT_READY_KIND_NO_LEADER: NotReadyKind.ValueType  # 6
 """Within the election timeout, the node has not heard from a leader or, if it leads, from a majority."""
 NOT_READY_KIND_REPLICATOR_DISCONNECTED: NotReadyKind.ValueType  # 7
+NOT_READY_KIND_FEATURE_LEVEL: NotReadyKind.ValueType  # 8
+"""The cluster is below the feature levels at which the node serves."""
+NOT_READY_KIND_REPLICATOR_VERSION: NotReadyKind.ValueType  # 9
+"""The node and its replicator have different versions."""
 Global___NotReadyKind: _TypeAlias = NotReadyKind  # noqa: Y015
 
 class _FeatureLevelWaitKind:
@@ -209,12 +213,13 @@ class _FeatureLevelWaitKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_
     FEATURE_LEVEL_WAIT_KIND_OLD_NODE: _FeatureLevelWaitKind.ValueType  # 2
     FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR: _FeatureLevelWaitKind.ValueType  # 3
     FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR: _FeatureLevelWaitKind.ValueType  # 4
+    """Only from a leader of version 0.5.0."""
     FEATURE_LEVEL_WAIT_KIND_DELAY: _FeatureLevelWaitKind.ValueType  # 5
-    """All members support the level, and --feature-level-delay has not ended."""
+    """Only from a leader of version 0.5.0: all members support the level, and its --feature-level-delay has not ended."""
     FEATURE_LEVEL_WAIT_KIND_RAISING: _FeatureLevelWaitKind.ValueType  # 6
     """The leader is about to raise the level."""
     FEATURE_LEVEL_WAIT_KIND_COMMAND: _FeatureLevelWaitKind.ValueType  # 7
-    """All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it."""
+    """All members support the level, and RaiseFeatureLevel would raise it."""
 
 class FeatureLevelWaitKind(_FeatureLevelWaitKind, metaclass=_FeatureLevelWaitKindEnumTypeWrapper): ...
 
@@ -224,12 +229,13 @@ FEATURE_LEVEL_WAIT_KIND_NO_ANSWER: FeatureLevelWaitKind.ValueType  # 1
 FEATURE_LEVEL_WAIT_KIND_OLD_NODE: FeatureLevelWaitKind.ValueType  # 2
 FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR: FeatureLevelWaitKind.ValueType  # 3
 FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR: FeatureLevelWaitKind.ValueType  # 4
+"""Only from a leader of version 0.5.0."""
 FEATURE_LEVEL_WAIT_KIND_DELAY: FeatureLevelWaitKind.ValueType  # 5
-"""All members support the level, and --feature-level-delay has not ended."""
+"""Only from a leader of version 0.5.0: all members support the level, and its --feature-level-delay has not ended."""
 FEATURE_LEVEL_WAIT_KIND_RAISING: FeatureLevelWaitKind.ValueType  # 6
 """The leader is about to raise the level."""
 FEATURE_LEVEL_WAIT_KIND_COMMAND: FeatureLevelWaitKind.ValueType  # 7
-"""All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it."""
+"""All members support the level, and RaiseFeatureLevel would raise it."""
 Global___FeatureLevelWaitKind: _TypeAlias = FeatureLevelWaitKind  # noqa: Y015
 
 class _ExecutionPace:
@@ -315,10 +321,12 @@ class NodeStatus(_message.Message):
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
     LOG_TIME_OFFSET_MICROS_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
-    FEATURE_GATE_FIELD_NUMBER: _builtins.int
-    REJECTED_ARCHIVER_FIELD_NUMBER: _builtins.int
+    ARCHIVER_CALLS_FIELD_NUMBER: _builtins.int
     EXPIRY_FIELD_NUMBER: _builtins.int
     SCHEDULES_FIELD_NUMBER: _builtins.int
+    VOLUME_FIELD_NUMBER: _builtins.int
+    LEADER_CONTACT_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_AFTER_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 while unformed."""
     member_id: _builtins.int
@@ -381,26 +389,26 @@ class NodeStatus(_message.Message):
     security_problem: _builtins.str
     """Why changed certificates or access rules are not in force; empty if there is no such problem."""
     git_commit: _builtins.str
-    """The commit of the source that the node was built from, or "unknown". Empty from version 0.1.0."""
+    """The commit of the source that the node was built from, or "unknown"."""
     lacks_room: _builtins.bool
     """The node leads, and refuses submissions because its own disk or log is full, or those of too many other members."""
     committed_batches: _builtins.int
     """The batches of operations that this process has committed as leader, and the sum of their times from append to commit."""
     commit_microseconds: _builtins.int
     retain_all: _builtins.bool
-    """The member keeps all operations (--retain-all)."""
+    """The member keeps all operations: it has no cap."""
     attributes_from: _builtins.int
     """The first operation of feature level 3, which has a time and may have a subject; 0 below that level."""
     attributes_hash: _builtins.int
     """attributes_hash of LoggedOperation, at last_index."""
     log_time_offset_micros: _builtins.int
-    """On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
-    log has not followed a jump of those clocks. Absent from old versions.
+    """On a leader: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
+    log has not followed a jump of those clocks.
     """
-    rejected_archiver: _builtins.str
-    """Names, for people, an archiver that is too old for the features that the cluster has used. Empty once a newer archiver has called, or 48
-    hours after the last call. Only the leader knows of all archivers.
-    """
+    leader_contact_milliseconds: _builtins.int
+    """The time since this node last heard from the leader that it names. Absent on a leader, and in the responses of WatchStatus."""
+    feature_level_after: _builtins.int
+    """The last operation before the cluster got its feature_level. Absent below level 7."""
     @_builtins.property
     def leader(self) -> Global___Leader:
         """Absent if no leader is known."""
@@ -431,7 +439,7 @@ class NodeStatus(_message.Message):
 
     @_builtins.property
     def not_ready_reasons(self) -> _containers.RepeatedCompositeFieldContainer[Global___NotReadyReason]:
-        """Why the node is not ready, for applications that act on it. Empty if it is ready, and from old versions, which only send reason."""
+        """Why the node is not ready, for applications that act on it. Empty if it is ready."""
 
     @_builtins.property
     def feature_level_wait(self) -> Global___FeatureLevelWait:
@@ -439,19 +447,25 @@ class NodeStatus(_message.Message):
 
     @_builtins.property
     def history(self) -> Global___HistoryStatus:
-        """Absent if the member drops old operations, and from old versions, which have their history in the node's log."""
+        """Absent if the member drops old operations."""
 
     @_builtins.property
-    def feature_gate(self) -> Global___FeatureGateStatus:
-        """Absent while the features of level 6 may be used, and from old versions."""
+    def archiver_calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchiverCall]:
+        """For each feature level that archivers support, the latest call that this member has had. An archiver
+        below the cluster's level is rejected.
+        """
 
     @_builtins.property
     def expiry(self) -> Global___ExpiryStatus:
-        """Absent if the node has no --expire and knows of no cutoff, and from old versions."""
+        """Absent if the node has no --expire and knows of no cutoff."""
 
     @_builtins.property
     def schedules(self) -> Global___ScheduleStatus:
         """Only from a leader whose replicator has found a schedule in the log."""
+
+    @_builtins.property
+    def volume(self) -> Global___VolumeForecast:
+        """The volume with the node's data. Absent until it is measured."""
 
     def __init__(
         self,
@@ -510,25 +524,75 @@ class NodeStatus(_message.Message):
         attributes_hash: _builtins.int = ...,
         log_time_offset_micros: _builtins.int | None = ...,
         history: Global___HistoryStatus | None = ...,
-        feature_gate: Global___FeatureGateStatus | None = ...,
-        rejected_archiver: _builtins.str = ...,
+        archiver_calls: _abc.Iterable[Global___ArchiverCall] | None = ...,
         expiry: Global___ExpiryStatus | None = ...,
         schedules: Global___ScheduleStatus | None = ...,
+        volume: Global___VolumeForecast | None = ...,
+        leader_contact_milliseconds: _builtins.int | None = ...,
+        feature_level_after: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "schedules", b"schedules", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_feature_level_after", b"_feature_level_after", "_leader_contact_milliseconds", b"_leader_contact_milliseconds", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "expiry", b"expiry", "feature_level_after", b"feature_level_after", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "leader_contact_milliseconds", b"leader_contact_milliseconds", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "schedules", b"schedules", "snapshot_failure", b"snapshot_failure", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "expiry", b"expiry", "feature_gate", b"feature_gate", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "rejected_archiver", b"rejected_archiver", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "schedules", b"schedules", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_feature_level_after", b"_feature_level_after", "_leader_contact_milliseconds", b"_leader_contact_milliseconds", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "archiver_calls", b"archiver_calls", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "expiry", b"expiry", "feature_level", b"feature_level", "feature_level_after", b"feature_level_after", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "leader_contact_milliseconds", b"leader_contact_milliseconds", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "schedules", b"schedules", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "volume", b"volume", "was_removed", b"was_removed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__commit_hash: _TypeAlias = _typing.Literal["commit_hash"]  # noqa: Y015
     _WhichOneofArgType__commit_hash: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash"]  # noqa: Y015
+    _WhichOneofReturnType__feature_level_after: _TypeAlias = _typing.Literal["feature_level_after"]  # noqa: Y015
+    _WhichOneofArgType__feature_level_after: _TypeAlias = _typing.Literal["_feature_level_after", b"_feature_level_after"]  # noqa: Y015
+    _WhichOneofReturnType__leader_contact_milliseconds: _TypeAlias = _typing.Literal["leader_contact_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__leader_contact_milliseconds: _TypeAlias = _typing.Literal["_leader_contact_milliseconds", b"_leader_contact_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__log_time_offset_micros: _TypeAlias = _typing.Literal["log_time_offset_micros"]  # noqa: Y015
     _WhichOneofArgType__log_time_offset_micros: _TypeAlias = _typing.Literal["_log_time_offset_micros", b"_log_time_offset_micros"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__commit_hash) -> _WhichOneofReturnType__commit_hash | None: ...
     @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__feature_level_after) -> _WhichOneofReturnType__feature_level_after | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__leader_contact_milliseconds) -> _WhichOneofReturnType__leader_contact_milliseconds | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__log_time_offset_micros) -> _WhichOneofReturnType__log_time_offset_micros | None: ...
 
 Global___NodeStatus: _TypeAlias = NodeStatus  # noqa: Y015
+
+@_typing.final
+class VolumeForecast(_message.Message):
+    """How long the space on a volume lasts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BYTES_FIELD_NUMBER: _builtins.int
+    USABLE_BYTES_FIELD_NUMBER: _builtins.int
+    GROWTH_BYTES_PER_HOUR_FIELD_NUMBER: _builtins.int
+    SECONDS_LEFT_FIELD_NUMBER: _builtins.int
+    FILLING_FIELD_NUMBER: _builtins.int
+    bytes: _builtins.int
+    """The size of the volume."""
+    usable_bytes: _builtins.int
+    """The free space that new operations can take. The member needs the rest to compress and compact its logs."""
+    growth_bytes_per_hour: _builtins.int
+    """How fast the data of the process grow. 0 unless they have grown steadily, and by enough to predict when the volume is full."""
+    seconds_left: _builtins.int
+    """The time until the volume is full at that rate. Absent without a rate."""
+    filling: _builtins.bool
+    """The volume is full within four days, or little space is left."""
+    def __init__(
+        self,
+        *,
+        bytes: _builtins.int = ...,
+        usable_bytes: _builtins.int = ...,
+        growth_bytes_per_hour: _builtins.int = ...,
+        seconds_left: _builtins.int | None = ...,
+        filling: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_seconds_left", b"_seconds_left", "seconds_left", b"seconds_left"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_seconds_left", b"_seconds_left", "bytes", b"bytes", "filling", b"filling", "growth_bytes_per_hour", b"growth_bytes_per_hour", "seconds_left", b"seconds_left", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__seconds_left: _TypeAlias = _typing.Literal["seconds_left"]  # noqa: Y015
+    _WhichOneofArgType__seconds_left: _TypeAlias = _typing.Literal["_seconds_left", b"_seconds_left"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__seconds_left) -> _WhichOneofReturnType__seconds_left | None: ...
+
+Global___VolumeForecast: _TypeAlias = VolumeForecast  # noqa: Y015
 
 @_typing.final
 class ScheduleStatus(_message.Message):
@@ -655,7 +719,7 @@ class PrefixExpiry(_message.Message):
     next_operations: _builtins.int
     """The kept operations that will be old enough at that time. Absent until they are counted."""
     unfinished_operations: _builtins.int
-    """The operations that the second age has taken before a consumer had finished them, since this leader began to serve consumers. An
+    """The operations that the second age has taken before a consumer had finished them, since the prefix got its rule. An
     operation counts once for each such consumer.
     """
     @_builtins.property
@@ -703,6 +767,7 @@ class ExpiryHold(_message.Message):
     INDEX_FIELD_NUMBER: _builtins.int
     HELD_MILLISECONDS_FIELD_NUMBER: _builtins.int
     consumer: _builtins.str
+    """Empty if the executor has parked an operation of the prefix instead or, for a prefix in $schedule/, if a schedule is pending."""
     index: _builtins.int
     """The oldest operation that it keeps from expiring. Clients that may read this operation get its subject that way."""
     held_milliseconds: _builtins.int
@@ -860,32 +925,34 @@ class NotReadyReason(_message.Message):
 Global___NotReadyReason: _TypeAlias = NotReadyReason  # noqa: Y015
 
 @_typing.final
-class FeatureGateStatus(_message.Message):
-    """The features of level 6 wait for that level, or for an old archiver."""
+class ArchiverCall(_message.Message):
+    """The latest call of an archiver that a process knows of."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    OLD_ARCHIVER_FIELD_NUMBER: _builtins.int
-    WAITING_FLAGS_FIELD_NUMBER: _builtins.int
-    old_archiver: _builtins.str
-    """One line, for people, about the old archiver. Empty below feature level 6. Only the leader knows of all archivers."""
-    @_builtins.property
-    def waiting_flags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The flags of this node and its replicator that have no effect meanwhile."""
-
+    NAME_FIELD_NUMBER: _builtins.int
+    AGE_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """Tells people which archiver it is. At most 256 bytes."""
+    age_milliseconds: _builtins.int
+    """The time since the call."""
+    feature_level_max: _builtins.int
+    """The highest feature level that the archiver supports."""
     def __init__(
         self,
         *,
-        old_archiver: _builtins.str = ...,
-        waiting_flags: _abc.Iterable[_builtins.str] | None = ...,
+        name: _builtins.str = ...,
+        age_milliseconds: _builtins.int = ...,
+        feature_level_max: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["old_archiver", b"old_archiver", "waiting_flags", b"waiting_flags"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_milliseconds", b"age_milliseconds", "feature_level_max", b"feature_level_max", "name", b"name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___FeatureGateStatus: _TypeAlias = FeatureGateStatus  # noqa: Y015
+Global___ArchiverCall: _TypeAlias = ArchiverCall  # noqa: Y015
 
 @_typing.final
 class FeatureLevelWait(_message.Message):
@@ -900,7 +967,7 @@ class FeatureLevelWait(_message.Message):
     node: _builtins.int
     """The member that holds the level back; 0 if none does."""
     remaining_milliseconds: _builtins.int
-    """What is left of --feature-level-delay."""
+    """With FEATURE_LEVEL_WAIT_KIND_DELAY: what is left of the delay."""
     message: _builtins.str
     """One line, for people."""
     def __init__(
@@ -1030,11 +1097,11 @@ class MemberProgress(_message.Message):
     execution_fails: _builtins.bool
     """The member's replicator cannot execute operations: it is disconnected, or its executor fails."""
     clock_offset_micros: _builtins.int
-    """How far the member's wall clock is ahead of the leader's. Absent until it has reported it, and for old versions."""
+    """How far the member's wall clock is ahead of the leader's. Absent until it has reported it."""
     replicator_feature_level: _builtins.int
-    """The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions."""
+    """The highest feature level that the member's replicator supports; 0 while it is not connected."""
     retain_all: _builtins.bool
-    """The member keeps all operations (--retain-all)."""
+    """The member keeps all operations: it has no cap."""
     def __init__(
         self,
         *,
@@ -1077,32 +1144,40 @@ class ReplicatorStatus(_message.Message):
     RETAIN_ALL_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
     DIRECTORY_FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
+    VOLUME_FIELD_NUMBER: _builtins.int
+    CAP_FIELD_NUMBER: _builtins.int
     connected: _builtins.bool
     name: _builtins.str
     last_index: _builtins.int
     commit_index: _builtins.int
     executed_index: _builtins.int
     client_address: _builtins.str
-    """HOST:PORT at which clients reach the replicator. Empty if it is not known, and for replicators of old versions."""
+    """HOST:PORT at which clients reach the replicator. Empty if it is not known."""
     first_index: _builtins.int
-    """The first operation that clients can read at the replicator: its history is complete from here on. 0 from old versions."""
+    """The first operation that clients can read at the replicator: its history is complete from here on."""
     retain_all: _builtins.bool
-    """The replicator drops no operation (--retain-all)."""
+    """The replicator drops no operation."""
     feature_level_max: _builtins.int
-    """The highest feature level that the replicator supports. 0 from nodes of old versions, and while the replicator is not connected, unless
-    it was of an old version when it last connected.
-    """
+    """The highest feature level that the replicator supports. 0 while it is not connected."""
     directory_feature_level: _builtins.int
     """The feature level that a version had to support to read the replicator's directory, when the replicator last connected. After a
     restore, it may be above the level of the cluster. 0 if it is unknown.
     """
     @_builtins.property
     def executor(self) -> _executor_pb2.ExecutorStatus:
-        """Absent until the replicator has reported it, and for replicators of old versions."""
+        """Absent until the replicator has reported it."""
 
     @_builtins.property
     def backlog(self) -> Global___ExecutionBacklog:
-        """Absent while no committed operation waits for the connected replicator, and from nodes of old versions."""
+        """Absent while no committed operation waits for the connected replicator."""
+
+    @_builtins.property
+    def volume(self) -> Global___VolumeForecast:
+        """The volume with the replicator's data, which may be that of the node. Absent while the replicator does not report."""
+
+    @_builtins.property
+    def cap(self) -> Global___RetentionCap:
+        """The cap in the replicator's flags, when it last connected. It has no effect while retain_all is set."""
 
     def __init__(
         self,
@@ -1119,14 +1194,56 @@ class ReplicatorStatus(_message.Message):
         retain_all: _builtins.bool = ...,
         feature_level_max: _builtins.int = ...,
         directory_feature_level: _builtins.int = ...,
+        volume: Global___VolumeForecast | None = ...,
+        cap: Global___RetentionCap | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "executor", b"executor"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "cap", b"cap", "executor", b"executor", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "client_address", b"client_address", "commit_index", b"commit_index", "connected", b"connected", "directory_feature_level", b"directory_feature_level", "executed_index", b"executed_index", "executor", b"executor", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "last_index", b"last_index", "name", b"name", "retain_all", b"retain_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "cap", b"cap", "client_address", b"client_address", "commit_index", b"commit_index", "connected", b"connected", "directory_feature_level", b"directory_feature_level", "executed_index", b"executed_index", "executor", b"executor", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "last_index", b"last_index", "name", b"name", "retain_all", b"retain_all", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicatorStatus: _TypeAlias = ReplicatorStatus  # noqa: Y015
+
+@_typing.final
+class RetentionCap(_message.Message):
+    """The limits beyond which a replicator drops its oldest operations. The first that is reached applies. Without any, it keeps a quarter of
+    its volume, at most 4 GiB.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OPERATIONS_FIELD_NUMBER: _builtins.int
+    AGE_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    BYTES_FIELD_NUMBER: _builtins.int
+    operations: _builtins.int
+    age_milliseconds: _builtins.int
+    bytes: _builtins.int
+    def __init__(
+        self,
+        *,
+        operations: _builtins.int | None = ...,
+        age_milliseconds: _builtins.int | None = ...,
+        bytes: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_age_milliseconds", b"_age_milliseconds", "_bytes", b"_bytes", "_operations", b"_operations", "age_milliseconds", b"age_milliseconds", "bytes", b"bytes", "operations", b"operations"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_age_milliseconds", b"_age_milliseconds", "_bytes", b"_bytes", "_operations", b"_operations", "age_milliseconds", b"age_milliseconds", "bytes", b"bytes", "operations", b"operations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__age_milliseconds: _TypeAlias = _typing.Literal["age_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__age_milliseconds: _TypeAlias = _typing.Literal["_age_milliseconds", b"_age_milliseconds"]  # noqa: Y015
+    _WhichOneofReturnType__bytes: _TypeAlias = _typing.Literal["bytes"]  # noqa: Y015
+    _WhichOneofArgType__bytes: _TypeAlias = _typing.Literal["_bytes", b"_bytes"]  # noqa: Y015
+    _WhichOneofReturnType__operations: _TypeAlias = _typing.Literal["operations"]  # noqa: Y015
+    _WhichOneofArgType__operations: _TypeAlias = _typing.Literal["_operations", b"_operations"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__age_milliseconds) -> _WhichOneofReturnType__age_milliseconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__bytes) -> _WhichOneofReturnType__bytes | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__operations) -> _WhichOneofReturnType__operations | None: ...
+
+Global___RetentionCap: _TypeAlias = RetentionCap  # noqa: Y015
 
 @_typing.final
 class ExecutionBacklog(_message.Message):

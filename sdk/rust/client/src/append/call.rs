@@ -15,6 +15,7 @@ use crate::{
         SUBMISSION_BYTES_MAX,
     },
     client::{Client, ClientCallSpec, FailedCallAttempt, RpcMutationTarget},
+    connection::operations,
     error::Error,
     retry::FailedCallOutcome,
     sequences::SessionDeduplicationFields,
@@ -23,7 +24,7 @@ use crate::{
 };
 
 impl Client {
-    /// Appends operations atomically if all conditions hold. The cluster has to be at feature level 3.
+    /// Appends operations atomically if all conditions hold.
     ///
     /// Retries until a response or the timeout, and appends at most once: the client opens a session for that, unless there is an
     /// idempotency key. Nothing is sent after the call has returned or was dropped. Concurrent calls share requests.
@@ -108,10 +109,9 @@ impl Client {
             request.set_timeout(remaining);
             async move {
                 let _upload = channel.upload(append.submission.bytes());
-                let mut response = outcome::request(channel, request).await?.into_inner();
+                let mut response = operations(channel).append(request).await?.into_inner();
                 let only = response.outcomes.pop();
                 let only = only.ok_or_else(|| Status::internal("the node answered without an outcome"))?;
-                append.check_schedule_support(&only)?;
                 committed_at.fetch_max(only.first_index, Relaxed);
                 history_from.store(outcome::number(&only, "first_index"), Relaxed);
                 let outcome = outcome::read(only, &response)?;

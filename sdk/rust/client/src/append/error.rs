@@ -39,7 +39,7 @@ pub enum AppendError {
         /// The error message.
         message: String,
     },
-    /// The cluster is below feature level 3, or cannot take schedules yet. Nothing was appended.
+    /// The cluster is below the feature level that the append needs. Nothing was appended.
     #[error("{0}")]
     FeatureUnavailable(String),
     /// The submission is invalid or was rejected, or no leader was reachable. Nothing was appended.

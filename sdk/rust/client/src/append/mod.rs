@@ -12,7 +12,6 @@ use raftlog_proto::{
 
 use crate::{client::WaitFor, error::Error};
 pub use error::AppendError;
-pub(crate) use schedule::SCHEDULES_UNSUPPORTED;
 pub use schedule::{ScheduleDueTime, ScheduleReceipt};
 
 /// Maximum number of operations in an [`Append`].
@@ -40,7 +39,7 @@ impl NewOperation {
         self
     }
 
-    /// Sets a header. An operation has up to 32 (16 below feature level 5), with 4 KiB in all. Names consist of `a-z`, `0-9` and `-`, and
+    /// Sets a header. An operation has up to 32, with 4 KiB in all. Names consist of `a-z`, `0-9` and `-`, and
     /// values have no control characters.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.0.headers.insert(name.into(), value.into());

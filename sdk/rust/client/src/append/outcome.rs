@@ -1,38 +1,15 @@
-//! Sends an `Append` request, and reads the outcomes of its submissions.
+//! Reads the outcomes of the submissions in an `Append` request.
 
 use raftlog_proto::{
-    error::{reason_of, status},
+    error::status,
     reason,
-    v1::{AppendRequest, AppendResponse, SubmissionOutcome},
+    v1::{AppendResponse, SubmissionOutcome},
 };
 use raftlog_text::one_line;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{AppendError, Appended, Execution};
-use crate::{
-    connection::GrpcConnection,
-    connection::{operations, status_through},
-    error::MESSAGE_CHARS_MAX,
-};
-
-/// Calls `Append`. A node that does not know the call keeps its cluster below feature level 3.
-pub(crate) async fn request(
-    channel: GrpcConnection,
-    request: Request<AppendRequest>,
-) -> Result<Response<AppendResponse>, Status> {
-    match operations(channel.clone()).append(request).await {
-        Err(rejection) if rejection.code() == Code::Unimplemented && reason_of(&rejection).is_none() => {
-            let node = status_through(channel).await.map_err(|_| rejection)?.node;
-            let message = format!("node {node} has a version without feature level 3: upgrade all members");
-            Err(status(
-                Code::FailedPrecondition,
-                reason::FEATURE_UNAVAILABLE,
-                message,
-            ))
-        }
-        answer => answer,
-    }
-}
+use crate::error::MESSAGE_CHARS_MAX;
 
 /// Returns an outcome that ends a call, whatever became of its earlier attempts, or else the failure of this attempt.
 ///

@@ -3,17 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raftlog_proto::{
-    error::status,
-    reason,
-    schedule::{SCHEDULE_PREFIX, SCHEDULES_SUPPORTED, ScheduleSubject, ScheduleTime},
+    schedule::{ScheduleSubject, ScheduleTime},
     v1,
 };
-use tonic::{Code, Status};
 
 use super::{Append, AppendError, Appended, NewOperation};
 use crate::client::Client;
-
-pub(crate) const SCHEDULES_UNSUPPORTED: &str = "the server is too old for schedules: upgrade all members";
 
 const NANOS_PER_MICRO: u128 = 1_000;
 
@@ -112,26 +107,10 @@ impl Append {
         }
         self
     }
-
-    /// Fails if the outcome is from a server that takes the subject of a schedule for a reserved one.
-    pub(super) fn check_schedule_support(&self, outcome: &v1::SubmissionOutcome) -> Result<(), Status> {
-        let is_schedule = |operation: &v1::NewOperation| operation.subject.starts_with(SCHEDULE_PREFIX);
-        if outcome.error_reason == reason::INVALID_OPERATION
-            && !outcome.error_metadata.contains_key(SCHEDULES_SUPPORTED)
-            && self.submission.operations.iter().any(is_schedule)
-        {
-            return Err(status(
-                Code::FailedPrecondition,
-                reason::FEATURE_UNAVAILABLE,
-                SCHEDULES_UNSUPPORTED,
-            ));
-        }
-        Ok(())
-    }
 }
 
 impl Client {
-    /// Has the cluster append an operation later, exactly once, unless the schedule is cancelled. The cluster has to be an event store.
+    /// Has the cluster append an operation later, exactly once, unless the schedule is cancelled. No member may have a retention cap.
     ///
     /// The operation needs a subject. The name has 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`. A pending schedule with the same subject and
     /// name is replaced.

@@ -141,10 +141,10 @@ pub struct Receipt {
     /// Its position.
     pub committed: Committed,
     /// The session had used the sequence before, and the cluster could not compare the two operations. If they differ, the log has the
-    /// earlier one. Clusters of earlier versions never say so.
+    /// earlier one.
     pub not_compared: bool,
     /// With [`WaitFor::Executed`]: whether the leader's replicator skipped the operation (`--on-failure skip`) instead of executing it.
-    /// `None` if the leader does not know, as for a repeated submission after a failover, or is of an earlier version.
+    /// `None` if the leader does not know, as for a repeated submission after a failover.
     pub skipped: Option<bool>,
 }
 
@@ -204,7 +204,8 @@ impl AppendBatchers {
 }
 
 impl Client {
-    /// Creates a client that uses these endpoints. It connects with the first call, and with TLS if an endpoint is `https://HOST:PORT`.
+    /// Creates a client that uses these endpoints. It connects with the first call, and with TLS if an endpoint is `https://HOST:PORT` or
+    /// it uses [the volume of its pod](Credentials).
     pub fn new(endpoints: Vec<Endpoint>, options: Options) -> Result<Self, Error> {
         Self::with_credentials(endpoints, options, Credentials::default())
     }
@@ -505,13 +506,13 @@ impl Client {
         Ok(response.configuration.unwrap_or_default())
     }
 
-    /// Raises the feature level to the highest of the leader's version, without waiting for `--feature-level-delay`. This cannot be
-    /// undone. Returns the levels before and after the call, or is rejected with `FEATURE_UNAVAILABLE` if a member holds the level back.
+    /// Raises the feature level to the highest of the leader's version. This cannot be undone. Returns the levels before and after the
+    /// call, or is rejected with `FEATURE_UNAVAILABLE` if a member holds the level back.
     pub async fn raise_feature_level(&self) -> Result<v1::RaiseFeatureLevelResponse, Error> {
         let call = ClientCallSpec {
             action: "raise the feature level",
             timeout: self.options().timeout,
-            writes: RpcMutationTarget::Nothing,
+            writes: RpcMutationTarget::FeatureLevel,
             repeatable: true,
         };
         let message = v1::RaiseFeatureLevelRequest {};
@@ -530,7 +531,11 @@ impl Client {
         let call = ClientCallSpec {
             action: "accept the loss of history",
             timeout: self.options().timeout,
-            writes: RpcMutationTarget::Nothing,
+            writes: if message.dry_run {
+                RpcMutationTarget::Nothing
+            } else {
+                RpcMutationTarget::History
+            },
             repeatable: message.dry_run,
         };
         let accepting = self.call_cluster(call, message, |mut cluster, request| async move {
@@ -572,6 +577,21 @@ impl Client {
             cluster.export_consumers(request).await
         });
         Ok(exporting.await?.0)
+    }
+
+    /// Like [`Client::export_consumers`], as one attempt at one node. This is no stable interface.
+    #[doc(hidden)]
+    pub async fn export_consumers_of(
+        &self,
+        endpoint: &Endpoint,
+        request: v1::ExportConsumersRequest,
+        timeout: Duration,
+    ) -> Option<v1::ExportConsumersResponse> {
+        let export = async {
+            let channel = self.connect_within(endpoint, timeout).await.ok()?;
+            ClusterClient::new(channel).export_consumers(request).await.ok()
+        };
+        Some(tokio::time::timeout(timeout, export).await.ok()??.into_inner())
     }
 
     /// Downloads a snapshot from a node, starting at an offset. Errors are not retried, neither of this call nor of the stream.
@@ -913,6 +933,8 @@ pub(crate) enum RpcMutationTarget {
     Execution,
     Consumer,
     Erasure,
+    FeatureLevel,
+    History,
 }
 
 impl RpcMutationTarget {
@@ -922,7 +944,9 @@ impl RpcMutationTarget {
             Self::Nothing => "",
             Self::Log => "; nothing was appended",
             Self::Erasure => "; nothing was erased",
-            Self::Membership | Self::Execution | Self::Consumer => "; nothing was changed",
+            Self::Membership | Self::Execution | Self::Consumer | Self::FeatureLevel | Self::History => {
+                "; nothing was changed"
+            }
         }
     }
 }
@@ -1010,6 +1034,8 @@ impl ClientCallSpec {
             }
             RpcMutationTarget::Log => "; it may have been appended, check the log before you submit it again",
             RpcMutationTarget::Membership => "; it may have been changed, see `raftctl member list`",
+            RpcMutationTarget::FeatureLevel => "; it may have been raised, see `raftctl feature-level`",
+            RpcMutationTarget::History => "; it may have taken effect, see `raftctl status`",
             RpcMutationTarget::Erasure => {
                 "; see `raftctl erase status`, or repeat the command, which is safe"
             }

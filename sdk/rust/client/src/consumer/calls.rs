@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::{self, consumers_client::ConsumersClient};
-use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
-use tonic::{Code, Request, Response, Status};
+use raftlog_proto::{MESSAGE_BYTES_MAX, reason};
+use tonic::{Request, Response, Status};
 
 use super::milliseconds;
 use crate::client::{
     Client, ClientCallSpec, FailedCallAttempt, ProxyAuthErrorPolicy, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS,
     RpcMutationTarget,
 };
-use crate::connection::{GrpcConnection, status_through};
+use crate::connection::GrpcConnection;
 use crate::error::{Class, Error, describe, is_denied, reason_of};
 use crate::retry::{
     CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome,
@@ -23,33 +23,6 @@ const WAIT_MAX: Duration = Duration::from_mins(1);
 /// A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay of a call does not grow.
 const PROMPT_DELAY: Duration = Duration::from_millis(50);
 const PROMPT_RETRIES_MAX: u32 = 60;
-/// A group of calls that only nodes with a certain feature level know.
-#[derive(Clone, Copy)]
-pub(super) struct RequiredFeature {
-    level: u32,
-    /// The name of the feature in an error.
-    name: &'static str,
-    /// An older node would carry out the call without the feature, so each attempt begins with a request for the node's version.
-    is_ignored_by_old_nodes: bool,
-}
-
-pub(super) const CONSUMERS: RequiredFeature = RequiredFeature {
-    level: 4,
-    name: "consumers",
-    is_ignored_by_old_nodes: false,
-};
-/// The calls that pause, resume and redeliver.
-const CONSUMER_CONTROL: RequiredFeature = RequiredFeature {
-    level: 5,
-    name: "this call",
-    is_ignored_by_old_nodes: false,
-};
-/// A declaration with a limit.
-const CONSUMER_LIMITS: RequiredFeature = RequiredFeature {
-    level: 6,
-    name: "max_leases and max_rate",
-    is_ignored_by_old_nodes: true,
-};
 
 /// A call of the service `Consumers` that has failed.
 #[derive(Debug)]
@@ -82,8 +55,7 @@ impl Client {
         client
     }
 
-    /// Creates a consumer, or changes its settings. It is rejected with `CONSUMER_DIFFERS` if the consumer has another order or filter,
-    /// and with `FEATURE_UNAVAILABLE` if the cluster has not taken its delay, its attempt timeout or its limits.
+    /// Creates a consumer, or changes its settings. It is rejected with `CONSUMER_DIFFERS` if the consumer has another order or filter.
     pub async fn declare_consumer(
         &self,
         request: v1::DeclareConsumerRequest,
@@ -96,29 +68,17 @@ impl Client {
         request: v1::DeclareConsumerRequest,
     ) -> Result<v1::DeclareConsumerResponse, ConsumerCallError> {
         let call = self.consumers_call("declare the consumer", RpcMutationTarget::Consumer);
-        let declared = request.settings.clone().unwrap_or_default();
-        let has_limit = declared.max_leases() != 0 || has_rate(&declared);
-        let feature = if has_limit { CONSUMER_LIMITS } else { CONSUMERS };
-        let answer = self.attempt_consumers(feature, call, request, |mut service, request| async move {
+        let answer = self.attempt_consumers(call, request, |mut service, request| async move {
             service.declare_consumer(request).await
         });
-        let answer = answer.await?;
-        let Some(setting) = dropped_setting(&declared, &answer) else {
-            return Ok(answer);
-        };
-        let problem = format!("the cluster has not taken {setting}: upgrade all members, or leave it out");
-        Err(ConsumerCallError {
-            error: feature_unavailable(call.action, &problem),
-            is_refused: true,
-            has_no_node: false,
-        })
+        answer.await
     }
 
     /// The settings and the status of a consumer, from the leader. It is rejected with `NO_SUCH_CONSUMER` if there is none.
     pub async fn get_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
         let call = self.consumers_call("get the consumer", RpcMutationTarget::Nothing);
         let request = v1::GetConsumerRequest { name: name.into() };
-        let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.get_consumer(request).await
         });
         present(answer.await?.consumer)
@@ -129,21 +89,15 @@ impl Client {
         self.send_list(v1::ListConsumersRequest::default()).await
     }
 
-    /// The consumers whose filter has this subject. The `queue` of each says how far it is with the subject. The call is rejected with
-    /// `FEATURE_UNAVAILABLE` if a member of version 0.3.0 has ignored the subject.
+    /// The consumers whose filter has this subject. The `queue` of each says how far it is with the subject.
     pub async fn consumers_of_subject(&self, subject: impl Into<String>) -> Result<Vec<v1::Consumer>, Error> {
         let subject = Some(subject.into());
-        let consumers = self.send_list(v1::ListConsumersRequest { subject }).await?;
-        if consumers.iter().any(|consumer| consumer.queue.is_none()) {
-            let problem = "the cluster has ignored the subject: upgrade all members";
-            return Err(feature_unavailable("list the consumers", problem));
-        }
-        Ok(consumers)
+        self.send_list(v1::ListConsumersRequest { subject }).await
     }
 
     async fn send_list(&self, request: v1::ListConsumersRequest) -> Result<Vec<v1::Consumer>, Error> {
         let call = self.consumers_call("list the consumers", RpcMutationTarget::Nothing);
-        let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.list_consumers(request).await
         });
         Ok(answer.await?.consumers)
@@ -153,7 +107,7 @@ impl Client {
     pub async fn delete_consumer(&self, name: impl Into<String>) -> Result<(), Error> {
         let call = self.consumers_call("delete the consumer", RpcMutationTarget::Consumer);
         let request = v1::DeleteConsumerRequest { name: name.into() };
-        let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.delete_consumer(request).await
         });
         match answer.await {
@@ -172,7 +126,7 @@ impl Client {
         let mut call = self.consumers_call("pull", RpcMutationTarget::Nothing);
         call.timeout = call.timeout.saturating_add(wait.min(WAIT_MAX));
         let began = Instant::now();
-        self.call_consumers(CONSUMERS, call, request, |mut service, mut request| async move {
+        self.call_consumers(call, request, |mut service, mut request| async move {
             let elapsed = began.elapsed();
             // The cluster rejects a longer wait.
             if wait <= WAIT_MAX {
@@ -195,7 +149,7 @@ impl Client {
         request: v1::AcknowledgeRequest,
     ) -> Result<v1::AcknowledgeResponse, ConsumerCallError> {
         let call = self.consumers_call("acknowledge", RpcMutationTarget::Nothing);
-        let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.attempt_consumers(call, request, |mut service, request| async move {
             service.acknowledge(request).await
         });
         answer.await
@@ -204,7 +158,7 @@ impl Client {
     /// A page of the open queues of a consumer, by their next index.
     pub async fn list_queues(&self, request: v1::ListQueuesRequest) -> Result<v1::ListQueuesResponse, Error> {
         let call = self.consumers_call("list the queues", RpcMutationTarget::Nothing);
-        self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        self.call_consumers(call, request, |mut service, request| async move {
             service.list_queues(request).await
         })
         .await
@@ -213,7 +167,7 @@ impl Client {
     /// Resumes parked queues, and ends the backoff of others. Returns their number, without those of an attempt whose response was lost.
     pub async fn retry_queues(&self, request: v1::RetryQueuesRequest) -> Result<u32, Error> {
         let call = self.consumers_call("retry the queues", RpcMutationTarget::Consumer);
-        let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.retry_queues(request).await
         });
         Ok(answer.await?.queues)
@@ -246,7 +200,7 @@ impl Client {
 
     async fn send_drop(&self, request: v1::DropOperationsRequest) -> Result<u32, Error> {
         let call = self.consumers_call("drop the operations", RpcMutationTarget::Consumer);
-        let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.drop_operations(request).await
         });
         Ok(answer.await?.queues)
@@ -263,22 +217,19 @@ impl Client {
             name: name.into(),
             start: Some(start.into()),
         };
-        let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.reset_consumer(request).await
         });
         present(answer.await?.consumer)
     }
 
-    /// Gives no new leases until [`Client::resume_consumer`]. Running leases finish. It needs feature level 5.
+    /// Gives no new leases until [`Client::resume_consumer`]. Running leases finish.
     pub async fn pause_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
         let call = self.consumers_call("pause the consumer", RpcMutationTarget::Consumer);
         let request = v1::PauseConsumerRequest { name: name.into() };
-        let answer = self.call_consumers(
-            CONSUMER_CONTROL,
-            call,
-            request,
-            |mut service, request| async move { service.pause_consumer(request).await },
-        );
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.pause_consumer(request).await
+        });
         present(answer.await?.consumer)
     }
 
@@ -286,12 +237,9 @@ impl Client {
     pub async fn resume_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
         let call = self.consumers_call("resume the consumer", RpcMutationTarget::Consumer);
         let request = v1::ResumeConsumerRequest { name: name.into() };
-        let answer = self.call_consumers(
-            CONSUMER_CONTROL,
-            call,
-            request,
-            |mut service, request| async move { service.resume_consumer(request).await },
-        );
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.resume_consumer(request).await
+        });
         present(answer.await?.consumer)
     }
 
@@ -309,12 +257,9 @@ impl Client {
             subject: subject.into(),
             from_index,
         };
-        let answer = self.call_consumers(
-            CONSUMER_CONTROL,
-            call,
-            request,
-            |mut service, request| async move { service.redeliver(request).await },
-        );
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.redeliver(request).await
+        });
         Ok(answer.await?.queues)
     }
 
@@ -329,19 +274,17 @@ impl Client {
 
     async fn call_consumers<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
-        feature: RequiredFeature,
         call: ClientCallSpec,
         message: M,
         method: impl Fn(ConsumersClient<GrpcConnection>, Request<M>) -> F,
     ) -> Result<T, Error> {
-        let answer = self.attempt_consumers(feature, call, message, method).await;
+        let answer = self.attempt_consumers(call, message, method).await;
         answer.map_err(|failed| failed.error)
     }
 
     /// Each attempt gets only a part of the time, as a node may wait for a leader that is stuck.
     pub(super) async fn attempt_consumers<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
-        feature: RequiredFeature,
         call: ClientCallSpec,
         message: M,
         method: impl Fn(ConsumersClient<GrpcConnection>, Request<M>) -> F,
@@ -367,15 +310,8 @@ impl Client {
                     let service =
                         ConsumersClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
                     let attempt = async {
-                        if feature.is_ignored_by_old_nodes
-                            && let Ok(Some(rejection)) =
-                                tokio::time::timeout(limit, reject_old_node(&channel, feature)).await
-                        {
-                            return Err(rejection);
-                        }
                         match method(service, request).await {
                             Err(status) if self.is_outage_of_proxy(&status) => Err(as_outage(&status)),
-                            Err(status) => Err(explain_old_node(&channel, feature, status).await),
                             answer => answer,
                         }
                     };
@@ -442,61 +378,6 @@ impl Client {
 
 fn as_outage(denial: &Status) -> Status {
     Status::unavailable(format!("a proxy denies the call: {}", describe(denial)))
-}
-
-/// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has responded.
-async fn explain_old_node(channel: &GrpcConnection, feature: RequiredFeature, status: Status) -> Status {
-    if status.code() == Code::Unimplemented && reason_of(&status).is_empty() {
-        return reject_old_node(channel, feature).await.unwrap_or(status);
-    }
-    status
-}
-
-/// `None` if the node supports the feature, or gives no status, as behind a gateway that passes only some calls.
-async fn reject_old_node(channel: &GrpcConnection, feature: RequiredFeature) -> Option<Status> {
-    let status = status_through(channel.clone()).await.ok()?;
-    (status.feature_level_max < feature.level).then(|| {
-        let message = format!(
-            "node {} has a version without {}: upgrade all members",
-            status.node, feature.name
-        );
-        error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
-    })
-}
-
-fn has_rate(settings: &v1::ConsumerSettings) -> bool {
-    settings
-        .max_rate
-        .as_ref()
-        .is_some_and(|rate| !rate.starts_with("0/"))
-}
-
-/// Earlier versions ignore these settings without an error. The response has a longer delay while a shorter one waits for other workers.
-fn dropped_setting(
-    declared: &v1::ConsumerSettings,
-    answer: &v1::DeclareConsumerResponse,
-) -> Option<&'static str> {
-    let taken = answer.consumer.as_ref().and_then(|it| it.settings.as_ref());
-    if taken.map_or(0, v1::ConsumerSettings::delay_milliseconds) < declared.delay_milliseconds() {
-        return Some("delay");
-    }
-    // The value of a limit may differ, because somebody else can change it before the response.
-    if declared.max_leases() != 0 && taken.is_none_or(|it| it.max_leases() == 0) {
-        return Some("max_leases");
-    }
-    if has_rate(declared) && !taken.is_some_and(has_rate) {
-        return Some("max_rate");
-    }
-    let limit = declared.attempt_timeout_milliseconds();
-    let taken_limit = taken.map_or(0, v1::ConsumerSettings::attempt_timeout_milliseconds);
-    (limit != 0 && limit != taken_limit).then_some("attempt_timeout")
-}
-
-fn feature_unavailable(action: &str, problem: &str) -> Error {
-    Error::Refused {
-        reason: reason::FEATURE_UNAVAILABLE.to_owned(),
-        message: format!("cannot {action}: {problem}"),
-    }
 }
 
 fn present(consumer: Option<v1::Consumer>) -> Result<v1::Consumer, Error> {

@@ -2,10 +2,12 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::LoggedOperation;
 
+use super::lease::SharedConsumerLeaseState;
 use super::pull_sizing::{HandlerGranularity, LEASE_USE_MAX};
 use super::{Lease, Outcome, Worker, operation_id};
 use crate::{Client, Error};
@@ -20,12 +22,31 @@ pub struct Delivery {
     pub attempt: u32,
     /// The number of times that this operation was postponed. A handler can give up by it, because `max_attempts` does not count them.
     pub postponements: u32,
+    mark: DeliveryDoneMark,
+}
+
+/// The way from a delivery back to its lease.
+#[derive(Clone, Debug)]
+struct DeliveryDoneMark {
+    index: u64,
+    progress: Arc<SharedConsumerLeaseState>,
+}
+
+impl PartialEq for DeliveryDoneMark {
+    fn eq(&self, other: &Self) -> bool {
+        self.index == other.index
+    }
 }
 
 impl Delivery {
     /// The key for deduplication. It is the same in every attempt, and after a restore.
     pub fn id(&self) -> String {
         operation_id(&self.operation)
+    }
+
+    /// Says that the work is done, so that the operation does not come again if the handler is cancelled, before or after this call.
+    pub fn mark_done(&self) {
+        self.mark.progress.marked_done.fetch_max(self.mark.index, Relaxed);
     }
 }
 
@@ -60,7 +81,9 @@ impl Client {
     /// Declares a consumer, and calls `handler` for each of its operations, at least once: in order within each subject, and for several
     /// subjects at a time. `Ok` acknowledges the operation. After an error or a panic, which is logged, it comes again.
     ///
-    /// The future of a handler is dropped if its lease is lost. [`Client::consume_leases`] says when the call ends.
+    /// A handler is cancelled if its lease is lost, or [`Worker::stop_timeout`] has passed after the stop: its future is dropped. Its
+    /// operation then comes again, also if it still returns `Ok`, unless it calls [`Delivery::mark_done`]. [`Client::consume_leases`] says
+    /// when the call ends.
     pub async fn consume<H, F>(&self, worker: Worker, stop: impl Future, handler: H) -> Result<(), Error>
     where
         H: Fn(Delivery) -> F + Send + Sync + 'static,
@@ -88,9 +111,16 @@ where
             operation,
             attempt,
             postponements,
+            mark: DeliveryDoneMark {
+                index,
+                progress: Arc::clone(&lease.progress),
+            },
         };
         if let Err(HandlerError(outcome)) = handler(delivery).await {
             return outcome;
+        }
+        if lease.progress.is_cancelled.load(Relaxed) {
+            return Outcome::release();
         }
         lease.done_through(index);
         attempt = 1;

@@ -20,8 +20,11 @@ const ERROR_BYTES_MAX: usize = 1_024;
 /// may give its operations to another worker.
 const CANCEL_AT_PART_OF_TIMEOUT: f64 = 0.9;
 
-/// The key for deduplication, `INDEX-TIME`. It is the same in every attempt, and after a restore.
+/// The key for deduplication. It is the same in every attempt, and after a restore, also if that makes a schedule or a timer fire again.
 pub fn operation_id(operation: &LoggedOperation) -> String {
+    if !operation.derived_id.is_empty() {
+        return operation.derived_id.clone();
+    }
     format!("{}-{}", operation.index, operation.time_micros)
 }
 
@@ -29,7 +32,11 @@ pub fn operation_id(operation: &LoggedOperation) -> String {
 #[derive(Debug)]
 pub(super) struct SharedConsumerLeaseState {
     pub(super) done_through: AtomicU64,
+    /// The last operation whose handler has called `mark_done`. It counts only if that handler is cancelled.
+    pub(super) marked_done: AtomicU64,
     pub(super) is_stopping: AtomicBool,
+    /// A cancelled handler runs on until its next `await`, and may return before that.
+    pub(super) is_cancelled: AtomicBool,
     timeout: Duration,
     /// The earliest time at which the timeout can last have begun: when the pull or the extension was sent.
     renewed: Mutex<DualClockInstant>,
@@ -39,7 +46,9 @@ impl SharedConsumerLeaseState {
     pub(super) fn new(timeout: Duration, renewed: DualClockInstant) -> Self {
         Self {
             done_through: AtomicU64::new(0),
+            marked_done: AtomicU64::new(0),
             is_stopping: AtomicBool::new(false),
+            is_cancelled: AtomicBool::new(false),
             timeout,
             renewed: Mutex::new(renewed),
         }
@@ -64,7 +73,9 @@ impl SharedConsumerLeaseState {
 
     /// Whether an operation may begin. The process may have been suspended, and the worker may not have looked at the time since.
     pub(super) fn may_begin(&self) -> bool {
-        !self.is_stopping.load(Relaxed) && DualClockInstant::now().since(self.renewed()) < self.age_max()
+        !self.is_stopping.load(Relaxed)
+            && !self.is_cancelled.load(Relaxed)
+            && DualClockInstant::now().since(self.renewed()) < self.age_max()
     }
 
     fn age_max(&self) -> Duration {
@@ -113,7 +124,7 @@ impl Outcome {
         })
     }
 
-    /// All operations of the lease are done.
+    /// All operations of the lease are done, also if the handler was cancelled meanwhile.
     pub fn ack() -> Self {
         Self::new(LeaseAction::Ack, String::new())
     }
@@ -124,15 +135,13 @@ impl Outcome {
     }
 
     /// The queue waits for this time, and no attempt is counted. More than 24 hours means 24 hours.
-    ///
-    /// Below feature level 6, it is a failed attempt with a delay of at most 1 hour, and the worker warns once.
     pub fn postpone(delay: Duration) -> Self {
         Self::postpone_because(delay, "")
     }
 
     /// Like [`Outcome::postpone`]. `raftctl consumer queues` shows the cause.
     pub fn postpone_because(delay: Duration, cause: impl Display) -> Self {
-        let mut outcome = Self::nack(cause).delay(delay);
+        let mut outcome = Self::nack(cause);
         outcome.0.postpone_milliseconds = Some(milliseconds(delay.min(POSTPONEMENT_MAX)));
         outcome
     }

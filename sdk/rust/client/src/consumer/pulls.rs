@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use raftlog_proto::v1;
 use tonic::Response;
 
-use super::calls::{CONSUMERS, ConsumerCallError};
+use super::calls::ConsumerCallError;
 use super::dual_clock::DualClockInstant;
 use super::milliseconds;
 use super::pull_sizing::PullResponseSizer;
@@ -149,36 +149,31 @@ impl ConsumerLeasePuller {
             ..self.template.clone()
         };
         let began = Instant::now();
-        let attempts = client.attempt_consumers(
-            CONSUMERS,
-            call,
-            request,
-            move |mut service, mut request| async move {
-                // A repeated pull waits only for the rest of its time. So it ends in time, also if a gateway cuts each long request.
-                let wait = PULL_WAIT.saturating_sub(began.elapsed());
-                let sent = self.state().begin(request.get_mut(), wait);
-                let Some(sent) = sent else {
-                    return Ok(Response::new(TimedPullResponse {
-                        response: v1::PullResponse::default(),
-                        sent: DualClockInstant::now(),
-                    }));
-                };
-                let number = request.get_ref().number;
-                request.set_timeout(timeout.saturating_sub(began.elapsed()));
-                match service.pull(request).await {
-                    Ok(response) => {
-                        let response = response.into_inner();
-                        let pulled = TimedPullResponse { response, sent };
-                        self.state().on_response(number, &pulled);
-                        Ok(Response::new(pulled))
-                    }
-                    Err(status) => {
-                        self.state().failed(&reason_of(&status));
-                        Err(status)
-                    }
+        let attempts = client.attempt_consumers(call, request, move |mut service, mut request| async move {
+            // A repeated pull waits only for the rest of its time. So it ends in time, also if a gateway cuts each long request.
+            let wait = PULL_WAIT.saturating_sub(began.elapsed());
+            let sent = self.state().begin(request.get_mut(), wait);
+            let Some(sent) = sent else {
+                return Ok(Response::new(TimedPullResponse {
+                    response: v1::PullResponse::default(),
+                    sent: DualClockInstant::now(),
+                }));
+            };
+            let number = request.get_ref().number;
+            request.set_timeout(timeout.saturating_sub(began.elapsed()));
+            match service.pull(request).await {
+                Ok(response) => {
+                    let response = response.into_inner();
+                    let pulled = TimedPullResponse { response, sent };
+                    self.state().on_response(number, &pulled);
+                    Ok(Response::new(pulled))
                 }
-            },
-        );
+                Err(status) => {
+                    self.state().failed(&reason_of(&status));
+                    Err(status)
+                }
+            }
+        });
         let answer = attempts.await;
         // The timeout of the call drops an attempt, which then reports nothing.
         self.state().failed("");
@@ -200,16 +195,11 @@ impl ConsumerLeasePuller {
             wait_milliseconds: Some(0),
             ..self.template.clone()
         };
-        let attempts = client.attempt_consumers(
-            CONSUMERS,
-            call,
-            request,
-            move |mut service, mut request| async move {
-                self.state().assign_number(request.get_mut());
-                request.set_timeout(CLOSING_PULL_TIMEOUT);
-                service.pull(request).await
-            },
-        );
+        let attempts = client.attempt_consumers(call, request, move |mut service, mut request| async move {
+            self.state().assign_number(request.get_mut());
+            request.set_timeout(CLOSING_PULL_TIMEOUT);
+            service.pull(request).await
+        });
         let response = attempts.await.map_err(|failed| failed.error)?;
         let sent = DualClockInstant::now();
         Ok(TimedPullResponse { response, sent })

@@ -20,9 +20,6 @@ use crate::{Client, Error};
 const TICK: Duration = Duration::from_millis(100);
 /// The interval at which a busy worker looks up the leader. Otherwise a follower would forward its calls for ever.
 const LEADER_INTERVAL: Duration = Duration::from_secs(5);
-/// Version 0.3.0 ignores the closing pull. So at a stop, the pull before it stays open this long after the last acknowledgement. Its
-/// response may be on its way, even with the queues that were just released, and those leases would have to expire.
-const LAST_PULL_WAIT: Duration = Duration::from_millis(250);
 /// At a stop, the time for the last acknowledgements.
 const LAST_ACKS_WAIT: Duration = Duration::from_secs(5);
 
@@ -135,21 +132,16 @@ impl Client {
                 let call = move || pulls.pull(self, free, operations);
                 pull = Some(Box::pin(self.retry_through_outages(worker, call)));
             }
-            if stopped.is_some() && slots.running() == 0 && closing.is_none() {
-                let wait = match (&acknowledge, &pull) {
-                    (Some(_), _) => LAST_ACKS_WAIT,
-                    (None, Some(_)) => LAST_PULL_WAIT,
-                    (None, None) => Duration::ZERO,
-                };
-                if now - active >= wait {
-                    if acknowledge.is_some() {
-                        tracing::warn!(
-                            consumer = name,
-                            "the last acknowledgements got no answer, so their operations may come again"
-                        );
-                    }
-                    return failure.map_or(Ok(()), Err);
+            let is_draining = slots.running() > 0 || closing.is_some();
+            if stopped.is_some() && !is_draining && (acknowledge.is_none() || now - active >= LAST_ACKS_WAIT)
+            {
+                if acknowledge.is_some() {
+                    tracing::warn!(
+                        consumer = name,
+                        "the last acknowledgements got no answer, so their operations may come again"
+                    );
                 }
+                return failure.map_or(Ok(()), Err);
             }
             // Acknowledgements come first, so that they are sent before the pull for their slots.
             tokio::select! {
@@ -165,7 +157,7 @@ impl Client {
                 _ = ticks.tick(), if slots.running() > 0 || stopped.is_some() => {
                     slots.expire(Instant::now());
                     if stopped.is_some_and(|stopped: Instant| stopped.elapsed() >= worker.stop_timeout) {
-                        slots.cancel_all();
+                        slots.end_drain();
                     }
                 }
                 answer = response_of(&mut acknowledge) => {
@@ -304,29 +296,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_postponement_is_logged_only_once_and_only_if_it_counts_as_a_failure() {
+    async fn a_postponement_is_not_logged() {
         let (sender, messages) = mpsc::channel();
         let _guard = tracing::subscriber::set_default(LogCaptureSubscriber(sender));
         let sizer = ConsumerLeaseBatchSizer::new(HandlerGranularity::Operation, None);
         let mut slots = ConsumerHandlerPool::new("a", sizer);
         let handler = Arc::new(|_: Lease| std::future::ready(Outcome::postpone(Duration::MAX)));
-        for (postponed, warnings) in [(true, 0), (false, 1), (false, 0)] {
-            let response = v1::PullResponse {
-                leases: vec![v1::Lease::default()],
-                lease_timeout_milliseconds: 3_600_000,
-                limited: false,
-            };
-            let sent = DualClockInstant::now();
-            slots.admit(TimedPullResponse { response, sent });
-            slots.start(1, &handler);
-            slots.collect().await;
-            assert_eq!(slots.take_acks(sent).len(), 1);
-            slots.on_ack_response(v1::AcknowledgeResponse {
-                lost: Vec::new(),
-                postponed,
-            });
-            assert_eq!(messages.try_iter().count(), warnings);
-        }
+        let response = v1::PullResponse {
+            leases: vec![v1::Lease::default()],
+            lease_timeout_milliseconds: 3_600_000,
+            limited: false,
+        };
+        let sent = DualClockInstant::now();
+        slots.admit(TimedPullResponse { response, sent });
+        slots.start(1, &handler);
+        slots.collect().await;
+        assert_eq!(slots.take_acks(sent).len(), 1);
+        slots.on_ack_response(v1::AcknowledgeResponse::default());
+        assert_eq!(messages.try_iter().count(), 0);
     }
 
     #[tokio::test]

@@ -47,6 +47,7 @@ struct WorkerHeldLease {
 impl WorkerHeldLease {
     fn cancel(&self) {
         if let Some((handler, _)) = &self.handler {
+            self.progress.is_cancelled.store(true, Relaxed);
             handler.abort();
         }
     }
@@ -75,7 +76,6 @@ struct WorkerWarningLog {
     consumer: String,
     lost_leases: WarningRateLimiter,
     failed_handlers: WarningRateLimiter,
-    has_warned_of_postponing: bool,
 }
 
 impl WorkerWarningLog {
@@ -85,17 +85,6 @@ impl WorkerWarningLog {
             tracing::warn!(
                 consumer,
                 "a lease of consumer {consumer} is lost at {subject:?}, so its operations may come again{omitted}"
-            );
-        }
-    }
-
-    fn cannot_postpone(&mut self) {
-        if !std::mem::replace(&mut self.has_warned_of_postponing, true) {
-            let consumer = &self.consumer;
-            tracing::warn!(
-                consumer,
-                "the cluster cannot postpone yet, so consumer {consumer} counts a failed attempt and waits at most an hour: upgrade all members \
-                 and archivers, and see `raftctl feature-level`"
             );
         }
     }
@@ -127,8 +116,6 @@ pub(super) struct ConsumerHandlerPool {
     /// The leases that have had a handler, among those of `ended`, and among those that the request in flight ends.
     handled: Vec<WorkerHeldLease>,
     reported: Vec<WorkerHeldLease>,
-    /// The request in flight has a postponement.
-    is_postponing: bool,
     is_stopping: bool,
     log: WorkerWarningLog,
 }
@@ -144,7 +131,6 @@ impl ConsumerHandlerPool {
             ended: Vec::new(),
             handled: Vec::new(),
             reported: Vec::new(),
-            is_postponing: false,
             is_stopping: false,
             log: WorkerWarningLog {
                 consumer: consumer.to_owned(),
@@ -249,7 +235,10 @@ impl ConsumerHandlerPool {
             let (id, outcome) = joined.unwrap_or_else(|error| (error.id(), outcome_of(&error)));
             let held = self.running.remove(&id).expect("each handler has a lease");
             self.subjects.remove(&held.subject);
-            let ack = held.complete(outcome.0);
+            let mut ack = held.complete(outcome.0);
+            if ack.action() == LeaseAction::Release {
+                ack.done_through = ack.done_through.max(held.progress.marked_done.load(Relaxed));
+            }
             match ack.action() {
                 LeaseAction::Ack => self.measure(&held, u64::MAX),
                 LeaseAction::Release => self.measure(&held, ack.done_through),
@@ -275,7 +264,6 @@ impl ConsumerHandlerPool {
     /// The entries for the next request. If there are any, and the request succeeds, call [`ConsumerHandlerPool::on_ack_response`].
     pub(super) fn take_acks(&mut self, now: DualClockInstant) -> Vec<Acknowledgement> {
         let mut acks = std::mem::take(&mut self.ended);
-        self.is_postponing = acks.iter().any(|ack| ack.postpone_milliseconds.is_some());
         self.reported = std::mem::take(&mut self.handled);
         for held in all(&mut self.running, &mut self.waiting) {
             let is_due = match held.validity {
@@ -297,9 +285,6 @@ impl ConsumerHandlerPool {
     /// Takes the tokens that the response reports as `lost`. Of the leases that the request has extended, the lost ones are cancelled. The
     /// timeout of the others counts from when the request was made, because the cluster cannot have extended them earlier.
     pub(super) fn on_ack_response(&mut self, response: AcknowledgeResponse) {
-        if self.is_postponing && !response.postponed {
-            self.log.cannot_postpone();
-        }
         let lost: HashSet<String> = response.lost.into_iter().collect();
         for held in all(&mut self.running, &mut self.waiting).chain(&mut self.reported) {
             if let Some(sent) = held.extension_sent.take() {
@@ -330,8 +315,24 @@ impl ConsumerHandlerPool {
         }
     }
 
+    /// Cancels the handlers that have outlasted the time after the stop.
+    pub(super) fn end_drain(&self) {
+        let is_cancelled = |held: &WorkerHeldLease| held.progress.is_cancelled.load(Relaxed);
+        // A handler of whole leases logs what it likes.
+        if self.lease_sizer.granularity == HandlerGranularity::Operation
+            && !self.running.values().all(is_cancelled)
+        {
+            let consumer = &self.log.consumer;
+            tracing::warn!(
+                consumer,
+                "the stop cancels handlers of consumer {consumer}, so their operations may come again: raise stop_timeout to let them finish"
+            );
+        }
+        self.cancel_all();
+    }
+
     /// A lease is extended until its handler has returned.
-    pub(super) fn cancel_all(&self) {
+    fn cancel_all(&self) {
         self.running.values().for_each(WorkerHeldLease::cancel);
     }
 

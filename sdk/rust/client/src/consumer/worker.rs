@@ -158,8 +158,7 @@ impl Worker {
         self
     }
 
-    /// Fails an attempt that makes no progress for this long, when its lease is next extended. Default: zero, which means no limit. A
-    /// cluster below feature level 5 rejects a limit with `FEATURE_UNAVAILABLE`.
+    /// Fails an attempt that makes no progress for this long, when its lease is next extended. Default: zero, which means no limit.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         // A short limit must not become 0, which would remove it.
         let least = u64::from(!timeout.is_zero());
@@ -168,7 +167,7 @@ impl Worker {
     }
 
     /// Delivers no operation before its time plus this delay, of at most 400 days. A shorter delay than the consumer has, or zero for
-    /// none, needs [`Worker::update`]. A cluster below feature level 5 rejects a delay with `FEATURE_UNAVAILABLE`.
+    /// none, needs [`Worker::update`].
     pub fn delay(mut self, delay: Duration) -> Self {
         // Rounding down would let operations come early.
         let rounded = delay.as_nanos().div_ceil(NANOS_PER_MILLISECOND);
@@ -176,15 +175,14 @@ impl Worker {
         self
     }
 
-    /// Limits the leases that run at a time, in all workers together; 0 removes the limit. A cluster below feature level 6 rejects a limit
-    /// with `FEATURE_UNAVAILABLE`.
+    /// Limits the leases that run at a time, in all workers together; 0 removes the limit.
     pub fn max_leases(mut self, leases: u32) -> Self {
         self.settings().max_leases = Some(leases);
         self
     }
 
     /// Limits the operations that all workers together get, retries included: `"100/s"`, `"30/m"` or `"1000/h"`. `"0/s"` removes the
-    /// limit. A cluster below feature level 6 rejects a limit with `FEATURE_UNAVAILABLE`.
+    /// limit.
     pub fn max_rate(mut self, rate: impl Into<String>) -> Self {
         self.settings().max_rate = Some(rate.into());
         self

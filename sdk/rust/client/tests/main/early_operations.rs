@@ -1,5 +1,4 @@
-//! Watches at replicators that have dropped different parts of the early operations, and calls to replicators of earlier versions,
-//! without support for resume tokens and results.
+//! Watches at replicators that have dropped different parts of the early operations.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -28,16 +27,15 @@ const LAST: u64 = 12;
 #[derive(Clone, Copy)]
 struct MockTrimmedReplicator {
     first: u64,
-    tokens: ResumeTokenSupport,
+    tokens: ResumeTokenHandling,
 }
 
 /// How a replicator handles resume tokens. A token is the index of the last operation before it.
 #[derive(Clone, Copy)]
-enum ResumeTokenSupport {
-    Supported,
-    Ignored,
-    /// Like [`ResumeTokenSupport::Ignored`] for the first request. The others get no response.
-    IgnoredOnce(&'static AtomicBool),
+enum ResumeTokenHandling {
+    Accepted,
+    /// It is busy at the first request with a token. The others get no response.
+    BusyThenSilent(&'static AtomicBool),
     /// It returns tokens, but rejects them as tokens of a different history.
     Rejected,
 }
@@ -49,23 +47,26 @@ impl Service for MockTrimmedReplicator {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
-        if let ResumeTokenSupport::IgnoredOnce(was_called) = self.tokens
-            && was_called.swap(true, Ordering::Relaxed)
-        {
-            std::future::pending::<()>().await;
-        }
         let from = match (self.tokens, request.resume_token.as_str()) {
-            (_, "") | (ResumeTokenSupport::Ignored | ResumeTokenSupport::IgnoredOnce(_), _) => {
-                request.from_index.max(1)
+            (_, "") => request.from_index.max(1),
+            (ResumeTokenHandling::BusyThenSilent(was_called), _) => {
+                if was_called.swap(true, Ordering::Relaxed) {
+                    std::future::pending::<()>().await;
+                }
+                return Err(status(
+                    Code::ResourceExhausted,
+                    reason::BACKPRESSURE,
+                    "it has too many watches",
+                ));
             }
-            (ResumeTokenSupport::Rejected, _) => {
+            (ResumeTokenHandling::Rejected, _) => {
                 return Err(status(
                     Code::FailedPrecondition,
                     reason::OTHER_PAST,
                     "it has a different history",
                 ));
             }
-            (ResumeTokenSupport::Supported, token) => {
+            (ResumeTokenHandling::Accepted, token) => {
                 assert_eq!(request.from_index, 0, "the request has both an index and a token");
                 token.parse::<u64>().unwrap() + 1
             }
@@ -85,12 +86,7 @@ impl Service for MockTrimmedReplicator {
         let message = WatchResponse {
             operations: operations.collect(),
             commit_index: LAST,
-            resume_token: match self.tokens {
-                ResumeTokenSupport::Ignored | ResumeTokenSupport::IgnoredOnce(_) => String::new(),
-                ResumeTokenSupport::Supported | ResumeTokenSupport::Rejected => {
-                    LAST.min(from + 3).to_string()
-                }
-            },
+            resume_token: LAST.min(from + 3).to_string(),
             ..Default::default()
         };
         messages.try_send(Ok(message)).unwrap();
@@ -118,7 +114,7 @@ impl Service for MockTrimmedReplicator {
 async fn replicators(first_indexes: &[u64]) -> OperationLog {
     let replicators = first_indexes.iter().map(|&first| MockTrimmedReplicator {
         first,
-        tokens: ResumeTokenSupport::Ignored,
+        tokens: ResumeTokenHandling::Accepted,
     });
     start(&replicators.collect::<Vec<_>>(), Duration::from_secs(30)).await
 }
@@ -185,7 +181,7 @@ async fn operations_dropped_by_a_replicator_are_read_from_another() {
 async fn error_for_operations_dropped_by_all_contains_the_lowest_held_index() {
     let mut endpoints = Vec::new();
     for first in [9, 3, 5] {
-        let tokens = ResumeTokenSupport::Ignored;
+        let tokens = ResumeTokenHandling::Accepted;
         endpoints.push(serve(MockTrimmedReplicator { first, tokens }).await);
     }
     let log = OperationLog::new(endpoints, Options::default()).unwrap();
@@ -207,44 +203,11 @@ async fn error_for_operations_dropped_by_all_contains_the_lowest_held_index() {
 }
 
 #[tokio::test]
-async fn watch_continues_at_replicators_with_and_without_tokens() {
-    let new = ResumeTokenSupport::Supported;
-    let old = ResumeTokenSupport::Ignored;
-    for tokens in [[new, new], [new, old], [old, new], [old, old]] {
-        let replicators = tokens.map(|tokens| MockTrimmedReplicator { first: 1, tokens });
-        let log = start(&replicators, Duration::from_secs(30)).await;
-        let (indexes, error) = watch(&log, 2).await;
-        assert_eq!(error, None);
-        assert!(indexes.into_iter().eq(2..=LAST));
-    }
-}
-
-#[tokio::test]
-async fn resumed_watch_needs_a_replicator_that_supports_tokens() {
-    let new = ResumeTokenSupport::Supported;
-    let old = ResumeTokenSupport::Ignored;
-    for (tokens, expected) in [
-        ([new, new], None),
-        ([new, old], None),
-        ([old, new], None),
-        ([old, old], Some("does not support resume tokens")),
-    ] {
-        let replicators = tokens.map(|tokens| MockTrimmedReplicator { first: 1, tokens });
-        let timeout = Duration::from_secs(if expected.is_some() { 1 } else { 30 });
-        let log = start(&replicators, timeout).await;
-        let (indexes, error) = read_all(log.resume("5".to_owned(), true, true)).await;
-        match (expected, error) {
-            (None, None) => assert!(indexes.into_iter().eq(6..=LAST)),
-            (Some(expected), Some(Error::Failed(why))) => {
-                assert_eq!(indexes, [] as [u64; 0], "no operation is read again");
-                assert!(
-                    why.contains(expected) && why.contains("the resume token"),
-                    "{why}"
-                );
-            }
-            (_, error) => panic!("{error:?}"),
-        }
-    }
+async fn resumed_watch_continues_after_its_token() {
+    let log = replicators(&[1, 1]).await;
+    let (indexes, error) = read_all(log.resume("5".to_owned(), true, true)).await;
+    assert_eq!(error, None);
+    assert!(indexes.into_iter().eq(6..=LAST));
 }
 
 /// The last attempts have no time for a response.
@@ -253,21 +216,24 @@ async fn explanation_of_a_replicator_outlasts_later_timeouts() {
     static WAS_CALLED: AtomicBool = AtomicBool::new(false);
     let replicator = MockTrimmedReplicator {
         first: 1,
-        tokens: ResumeTokenSupport::IgnoredOnce(&WAS_CALLED),
+        tokens: ResumeTokenHandling::BusyThenSilent(&WAS_CALLED),
     };
     let log = start(&[replicator], Duration::from_secs(1)).await;
     let (_, error) = read_all(log.resume("5".to_owned(), true, true)).await;
     let Some(Error::Failed(why)) = error else {
         panic!("{error:?}")
     };
-    assert!(why.contains("does not support resume tokens"), "{why}");
+    assert!(
+        why.contains("too many watches") && why.contains("the resume token"),
+        "{why}"
+    );
 }
 
 #[tokio::test]
 async fn watch_ends_if_the_history_differs() {
     let different = MockTrimmedReplicator {
         first: 1,
-        tokens: ResumeTokenSupport::Rejected,
+        tokens: ResumeTokenHandling::Rejected,
     };
     // The stream breaks after four operations, and the replicator then rejects its own token.
     let log = start(&[different], Duration::from_secs(30)).await;
@@ -279,7 +245,7 @@ async fn watch_ends_if_the_history_differs() {
     );
     let compacted = MockTrimmedReplicator {
         first: 9,
-        tokens: ResumeTokenSupport::Supported,
+        tokens: ResumeTokenHandling::Accepted,
     };
     let (_, error) = read_all(start(&[compacted], Duration::from_secs(1)).await.resume(
         "5".to_owned(),
@@ -295,12 +261,12 @@ async fn watch_ends_if_the_history_differs() {
 }
 
 #[tokio::test]
-async fn results_are_unknown_at_replicators_without_their_hashes() {
-    let old = MockTrimmedReplicator {
+async fn results_are_unknown_at_an_endpoint_without_their_hashes() {
+    let only_log = MockTrimmedReplicator {
         first: 1,
-        tokens: ResumeTokenSupport::Ignored,
+        tokens: ResumeTokenHandling::Accepted,
     };
-    let endpoint = serve(old).await;
+    let endpoint = serve(only_log).await;
     let log = OperationLog::new(vec![endpoint.clone()], Options::default()).unwrap();
     let timeout = Duration::from_secs(30);
     assert_eq!(log.result_hashes_of(&endpoint, 0, timeout).await, Ok(None));

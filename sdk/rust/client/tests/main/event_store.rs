@@ -1,4 +1,4 @@
-//! Appends and filtered reads against servers that follow a script: they lose responses, break streams, or have version 0.1.0.
+//! Appends and filtered reads against servers that follow a script: they lose responses, or break streams.
 
 use std::{
     collections::VecDeque,
@@ -30,7 +30,6 @@ struct MockNodeScript {
     streams: VecDeque<Vec<Result<ReadResponse, Status>>>,
     reads: Vec<ReadRequest>,
     sessions: u64,
-    replicator: String,
 }
 
 #[derive(Clone)]
@@ -93,15 +92,7 @@ impl Operations for ScriptedMockNode {
         &self,
         _: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        let client_address = self.script.lock().unwrap().replicator.clone();
-        let replicator = Some(v1::ReplicatorStatus {
-            client_address,
-            ..v1::ReplicatorStatus::default()
-        });
-        let status = Some(v1::NodeStatus {
-            replicator,
-            ..v1::NodeStatus::default()
-        });
+        let status = Some(v1::NodeStatus::default());
         Ok(Response::new(v1::GetStatusResponse { status }))
     }
 }
@@ -130,29 +121,19 @@ impl OperationLog for ScriptedMockNode {
     }
 }
 
-/// Starts a node and its replicator. As in version 0.1.0, only the replicator serves the log.
 async fn start(script: MockNodeScript, responses: usize) -> (Client, ScriptedMockNode) {
     let node = ScriptedMockNode {
         script: Arc::new(Mutex::new(script)),
         response_permits: Arc::new(Semaphore::new(responses)),
     };
-    let listen = async || {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        (
-            listener.local_addr().unwrap().to_string(),
-            TcpListenerStream::new(listener),
-        )
-    };
-    let (address, of_node) = listen().await;
-    let (replicator, of_replicator) = listen().await;
-    node.script.lock().unwrap().replicator = replicator;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(
         Server::builder()
             .add_service(OperationsServer::new(node.clone()))
-            .serve_with_incoming(of_node),
+            .add_service(OperationLogServer::new(node.clone()))
+            .serve_with_incoming(TcpListenerStream::new(listener)),
     );
-    let log = Server::builder().add_service(OperationLogServer::new(node.clone()));
-    tokio::spawn(log.serve_with_incoming(of_replicator));
     let options = Options {
         timeout: Duration::from_mins(1),
         ..Options::default()
@@ -231,10 +212,10 @@ async fn errors_say_whether_anything_was_appended() {
         matches!(too_old, Err(AppendError::ConditionTooOld { first_index: 5, .. })),
         "{too_old:?}"
     );
-    let released = append_with(vec![Err(Status::unimplemented(""))]).await.0;
+    let too_new = append_with(vec![rejected(reason::FEATURE_UNAVAILABLE)]).await.0;
     assert!(
-        matches!(released, Err(AppendError::FeatureUnavailable(_))),
-        "{released:?}"
+        matches!(too_new, Err(AppendError::FeatureUnavailable(_))),
+        "{too_new:?}"
     );
 
     // The lost attempt may still be appended by another leader.
@@ -313,7 +294,7 @@ async fn concurrent_appends_share_requests_without_those_that_were_given_up() {
     }
 }
 
-fn message(indexes: &[u64], searched_through: Option<u64>) -> ReadResponse {
+fn message(indexes: &[u64], searched_through: u64) -> ReadResponse {
     let operations = indexes.iter().map(|&index| LoggedOperation {
         index,
         ..LoggedOperation::default()
@@ -323,7 +304,7 @@ fn message(indexes: &[u64], searched_through: Option<u64>) -> ReadResponse {
         expiry_checksum: 0,
         operations: operations.collect(),
         commit_index: 90,
-        searched_through,
+        searched_through: Some(searched_through),
         since_index: 0,
     }
 }
@@ -365,31 +346,18 @@ async fn read_with(
 async fn filtered_reads_continue_where_they_broke() {
     let subject = || Selection::new().subject("s");
     let broken = |first| vec![Ok(first), Err(Status::unavailable("broken"))];
-    let rest = || vec![Ok(message(&[70], Some(90)))];
+    let rest = || vec![Ok(message(&[70], 90))];
     assert_eq!(
-        read_with(subject(), vec![broken(message(&[5, 9], Some(40))), rest()]).await,
+        read_with(subject(), vec![broken(message(&[5, 9], 40)), rest()]).await,
         (Ok((vec![5, 9, 70], 90)), vec![[1, 0, 0], [41, 0, 0]])
     );
     // Matches after a limit are unread, so a condition must not pass over them.
     assert_eq!(
-        read_with(subject().last(3), vec![broken(message(&[5, 9], Some(9))), rest()]).await,
+        read_with(subject().last(3), vec![broken(message(&[5, 9], 9)), rest()]).await,
         (Ok((vec![5, 9, 70], 70)), vec![[1, 0, 3], [10, 1, 0]])
     );
     assert_eq!(
         read_with(subject().last(1), vec![rest()]).await.0,
         Ok((vec![70], 90))
     );
-}
-
-#[tokio::test]
-async fn replicator_that_ignores_the_filter_is_rejected() {
-    for stream in [vec![Ok(message(&[1, 2], None))], vec![]] {
-        let (history, _) = read_with(Selection::new().prefix("s"), vec![stream]).await;
-        assert!(
-            matches!(&history, Err(Error::Failed(message)) if message.contains("upgrade")),
-            "{history:?}"
-        );
-    }
-    let (unfiltered, _) = read_with(Selection::new(), vec![vec![Ok(message(&[1, 2], None))]]).await;
-    assert_eq!(unfiltered, Ok((vec![1, 2], 2)));
 }

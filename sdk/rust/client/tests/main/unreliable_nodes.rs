@@ -15,9 +15,9 @@ use raftlog_proto::{
     error::{committed_not_executed, status},
     reason,
     v1::{
-        GetStatusRequest, GetStatusResponse, IndexRun, OpenSessionRequest, OpenSessionResponse, QueryRequest,
-        QueryResponse, SubmitClientRequestRequest, SubmitClientRequestResponse, SubmitStreamRequest,
-        SubmitStreamResponse, WaitFor,
+        AcceptHistoryLossRequest, GetStatusRequest, GetStatusResponse, IndexRun, OpenSessionRequest,
+        OpenSessionResponse, QueryRequest, QueryResponse, SubmitClientRequestRequest,
+        SubmitClientRequestResponse, SubmitStreamRequest, SubmitStreamResponse, WaitFor,
         operations_server::{Operations, OperationsServer},
     },
 };
@@ -25,6 +25,7 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_stream::{Stream, wrappers::ReceiverStream};
+use tonic::service::InterceptorLayer;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status, Streaming, transport::Server};
 
@@ -392,6 +393,39 @@ async fn submission_without_a_session_is_not_retried_after_an_unknown_outcome() 
         assert!(!unknown.is_empty() && held.is_subset(&acknowledged.union(&unknown).cloned().collect()));
     })
     .await;
+}
+
+#[tokio::test]
+async fn command_that_cannot_be_undone_has_an_unknown_outcome_if_leadership_is_lost() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::parse(&listener.local_addr().unwrap().to_string()).unwrap();
+    let loses_leadership = |_| {
+        Err(status(
+            Code::Aborted,
+            reason::LEADERSHIP_LOST,
+            "leadership was lost",
+        ))
+    };
+    let node = MockUnreliableNode(Arc::new(Mutex::new(MockClusterState::new(0))));
+    let server = Server::builder()
+        .layer(InterceptorLayer::new(loses_leadership))
+        .add_service(OperationsServer::new(node));
+    tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+    let options = Options {
+        timeout: Duration::from_secs(1),
+        ..Options::default()
+    };
+    let client = Client::new(vec![endpoint], options).unwrap();
+    let errors = [
+        client.raise_feature_level().await.unwrap_err(),
+        client
+            .accept_history_loss(AcceptHistoryLossRequest::default())
+            .await
+            .unwrap_err(),
+    ];
+    for error in errors {
+        assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
+    }
 }
 
 #[tokio::test]

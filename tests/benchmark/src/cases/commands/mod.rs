@@ -4,6 +4,7 @@
 //! the load generator has the workloads, and checks every load.
 
 mod clients;
+mod closed;
 mod rows;
 mod store;
 
@@ -164,9 +165,16 @@ impl Benchmark for EventSourcingBenchmark<'_> {
 
     fn comparisons(&self) -> Vec<(EventSourcingBenchCase, EventSourcingBenchCase)> {
         let system = ComparedSystem::Raftlog;
-        let peers = self.flags.cases().into_iter().filter(|&case| self.is_peer(case));
-        peers
-            .map(|peer| (EventSourcingBenchCase { system, ..peer }, peer))
+        let others = self.flags.cases().into_iter().filter(|&case| self.is_peer(case));
+        others
+            .map(|other| {
+                let plain = EventSourcingBenchCase { system, ..other };
+                if other.system == ComparedSystem::RaftlogClosed {
+                    (other, plain)
+                } else {
+                    (plain, other)
+                }
+            })
             .collect()
     }
 

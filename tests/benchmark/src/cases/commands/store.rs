@@ -5,7 +5,7 @@ use std::{path::Path, process::Command};
 use anyhow::Result;
 use clap::ValueEnum;
 
-use super::clients::GeneratorClient;
+use super::{clients::GeneratorClient, closed};
 use crate::{
     cluster::{BenchCluster, ExtraServerFlags},
     files,
@@ -20,8 +20,10 @@ const MEMBERS: u16 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum ComparedSystem {
-    /// This build and the baseline, with --retain-all and the executor none
+    /// This build without flags, and the baseline with --retain-all and the executor none
     Raftlog,
+    /// This build with TLS on every connection, and clients with the token of a ServiceAccount
+    RaftlogClosed,
     /// PostgreSQL with two standbys; needs Debian's package postgresql
     Postgres,
     /// JetStream, with an fsync before each acknowledgement; needs nats-server 2.12 or newer on PATH
@@ -31,7 +33,7 @@ pub(super) enum ComparedSystem {
 impl ComparedSystem {
     pub(super) fn client(self) -> GeneratorClient {
         GeneratorClient::Go(match self {
-            Self::Raftlog => "raftlog",
+            Self::Raftlog | Self::RaftlogClosed => "raftlog",
             Self::Postgres => "postgres",
             Self::Nats => "nats",
         })
@@ -52,10 +54,11 @@ impl RunningEventStore {
         let mut servers = BenchServers::new(flags, MEMBERS).await?;
         match system {
             ComparedSystem::Raftlog => {
-                let flags = ExtraServerFlags {
-                    node: vec!["--retain-all".into()],
-                    replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]; MEMBERS.into()],
-                };
+                let flags = ExtraServerFlags::keeping_history(flags, programs, MEMBERS);
+                return BenchCluster::start(servers, programs, flags).await.map(Self::Own);
+            }
+            ComparedSystem::RaftlogClosed => {
+                let flags = closed::prepare(&servers)?;
                 return BenchCluster::start(servers, programs, flags).await.map(Self::Own);
             }
             ComparedSystem::Postgres => postgres::start(&mut servers).await?,
@@ -75,6 +78,9 @@ impl RunningEventStore {
             Self::Peer(servers) => servers.members().collect(),
         };
         generator.arg(flag("workload", workload));
+        // Only a closed cluster has this directory.
+        let volume = Some(closed::volume(self.servers())).filter(|volume| volume.is_dir());
+        generator.env("RAFTLOG_SECRETS_DIR", volume.unwrap_or_default());
         LoadGeneratorReport::collect(generator, self.servers(), &members).await
     }
 

@@ -183,13 +183,7 @@ impl Benchmark for ConsumerBenchArgs {
             let load = self.go(case, "nats-consumer", servers.members().collect(), None);
             return load.once(&mut servers).await;
         }
-        let flags = ExtraServerFlags {
-            node: vec!["--retain-all".into()],
-            replicators: vec![
-                vec!["--retain-all".into(), flag("executor", "none")];
-                self.sizes.members.into()
-            ],
-        };
+        let flags = ExtraServerFlags::keeping_history(&self.common, programs, self.sizes.members);
         let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         if let Some(handler_time) = case.restart_handler_time() {
             return restart::measure(cluster, handler_time, self.sizes.payload).await;

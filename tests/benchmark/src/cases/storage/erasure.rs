@@ -306,6 +306,8 @@ fn of_prefix(prefix: String, before_micros: Option<u64>) -> EraseRequest {
     EraseRequest {
         prefixes: vec![prefix],
         before_micros,
+        // Only the members' work on their files is measured.
+        ignore_original_time: true,
         ..EraseRequest::default()
     }
 }

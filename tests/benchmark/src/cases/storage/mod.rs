@@ -91,7 +91,7 @@ pub(crate) async fn run(flags: &StorageBenchArgs) -> Result<()> {
 
 impl Benchmark for StorageBenchArgs {
     type Case = StorageBenchCase;
-    const TOOLS: &[&str] = &["raftctl", "raftctl-archive"];
+    const TOOLS: &[&str] = &["raftctl"];
 
     fn name(&self, case: StorageBenchCase) -> String {
         value_name(&case)
@@ -147,17 +147,9 @@ impl StorageBenchArgs {
     }
 
     /// `node` has further flags for the nodes.
-    async fn start_with(
-        &self,
-        members: u16,
-        programs: &Path,
-        mut node: Vec<OsString>,
-    ) -> Result<BenchCluster> {
-        node.push("--retain-all".into());
-        let flags = ExtraServerFlags {
-            node,
-            replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]; members.into()],
-        };
+    async fn start_with(&self, members: u16, programs: &Path, node: Vec<OsString>) -> Result<BenchCluster> {
+        let mut flags = ExtraServerFlags::keeping_history(&self.common, programs, members);
+        flags.node.extend(node);
         BenchCluster::start(BenchServers::new(&self.common, members).await?, programs, flags).await
     }
 }
@@ -252,11 +244,10 @@ impl StorageBenchFixture {
         let mut restore = raftctl(programs, &self.cluster);
         restore.args(["archive", "restore", "--id=1", "--yes"]).arg(&url);
         restore.arg(flag("data-dir", directory.join("restored-node").display()));
-        // Unlike the flag, the variable is ignored by a baseline that does not know it.
-        restore.env(
-            "RAFTCTL_REPLICATOR_DATA_DIR",
-            directory.join("restored-replicator"),
-        );
+        restore.arg(flag(
+            "replicator-data-dir",
+            directory.join("restored-replicator").display(),
+        ));
         Ok(vec![
             (
                 "bytes of archive per byte",

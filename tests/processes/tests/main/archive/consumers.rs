@@ -3,12 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{api, binaries, process};
-use raftlog_proto::v1::{ExportConsumersRequest, cluster_client::ClusterClient};
+use raftlog_proto::v1::cluster_client::ClusterClient;
 use serde_json::{Value, json};
 
-use super::{archive, lose_all_data, restore_with, url};
+use super::{archive, lose_all_data, restore_with};
 use crate::consumers::{ConsumerHttpClient, append_all, indexes, workers};
 
 #[test_support::test]
@@ -87,7 +86,10 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
     // A backup has the table, but no operations.
     cluster.wait_until_executed(10).await;
     let file = cluster.directory().join("backup").display().to_string();
-    cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+    cluster
+        .raftctl(&["snapshot", "save", "--state-only", &file])
+        .await
+        .expect(0, &[]);
     restore_backup(&mut cluster, &file).await;
     idle.wait_for(json!({"position": 0, "stalled": "OUT_OF_RANGE"}))
         .await;
@@ -139,7 +141,7 @@ async fn no_new_cluster_continues_a_lease_a_wait_or_an_update() {
 
     let lease = occupy(&worker, 9).await;
     let mut node = ClusterClient::new(api::channel(cluster.address(1)));
-    let exported = node.export_consumers(ExportConsumersRequest::default()).await;
+    let exported = node.export_consumers(api::export_request()).await;
     let exported = exported.unwrap().into_inner().consumers.concat();
     let text = String::from_utf8_lossy(&exported);
     assert!(
@@ -159,7 +161,10 @@ async fn no_new_cluster_continues_a_lease_a_wait_or_an_update() {
 
     let lease = occupy(&worker, 7).await;
     let file = cluster.directory().join("backup").display().to_string();
-    cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+    cluster
+        .raftctl(&["snapshot", "save", "--state-only", &file])
+        .await
+        .expect(0, &[]);
     restore_backup(&mut cluster, &file).await;
     expect_no_workers(&worker, &lease).await;
 }
@@ -188,31 +193,6 @@ async fn a_delay_a_pause_and_limits_survive_a_restore() {
         .await
         .json(200);
     assert_eq!(consumer.consume(1).await, [1]);
-}
-
-#[test_support::test]
-async fn the_archiver_of_version_0_3_refuses_a_delay_and_a_pause_instead_of_dropping_them() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    let (cluster, consumer) = workers::start(json!({"delay": "1h"})).await;
-    consumer.http.append("a", "x").await;
-    cluster.wait_until_executed(1).await;
-    let url = url(&cluster);
-    let arguments = cluster.with_addresses(&["archive", "--to", &url]);
-    let expect_rejection = async || {
-        let mut archiver = process::TestProcess::spawn("archiver", &release.path("raftctl"), &arguments);
-        let is_rejection = |line: &str| line.contains("invalid table of consumers");
-        archiver.wait_for_line_after(0, "its refusal", is_rejection).await;
-        archiver.kill().await;
-    };
-    expect_rejection().await;
-    consumer
-        .request("PUT ?update=true", json!({"delay": "0s"}))
-        .await
-        .json(200);
-    consumer.request("POST /pause", Value::Null).await.json(200);
-    expect_rejection().await;
-    archive(&cluster, &["--once"]).await.expect(0, &[]);
-    archive(&cluster, &["verify"]).await.expect(0, &["intact"]);
 }
 
 /// Leaves an update without the prefix `b/`, a queue that waits for an hour, and a running lease, which it returns.
@@ -288,7 +268,10 @@ async fn a_consumer_that_is_caught_up_continues_after_a_backup_under_load() {
     let file = cluster.directory().join("backup").display().to_string();
     let is_saved = AtomicBool::new(false);
     let save = async {
-        cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+        cluster
+            .raftctl(&["snapshot", "save", "--state-only", &file])
+            .await
+            .expect(0, &[]);
         is_saved.store(true, Ordering::Relaxed);
     };
     let load = async {
@@ -336,7 +319,10 @@ async fn a_start_time_is_refused_only_if_operations_since_then_are_gone() {
     let before_backup = start_at_next_operation().await;
     cluster.wait_until_executed(1).await;
     let file = cluster.directory().join("backup").display().to_string();
-    cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+    cluster
+        .raftctl(&["snapshot", "save", "--state-only", &file])
+        .await
+        .expect(0, &[]);
     restore_backup(&mut cluster, &file).await;
 
     let future = future

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process::{self, FinishedProcess};
 use processes::python::PythonInterpreter;
+use processes::secrets::files_with;
 use processes::{events, manual};
 use serde_json::{Value, json as value};
-use test_support::requirements;
 
 use super::{archive, json, lose_all_data, url};
 use crate::consumers::ConsumerHttpClient;
@@ -133,8 +133,8 @@ async fn watched(cluster: &TestCluster) -> Vec<Value> {
 }
 
 /// Appends 8 operations. The secret is in the data of the operations 2, 4 and 7, which the executor and a consumer park, and in a header,
-/// an idempotency key and the error of a worker. Returns that consumer, and the `id` of operation 2.
-async fn leak(cluster: &TestCluster) -> (ConsumerHttpClient, String) {
+/// an idempotency key and the error of a worker. Returns that consumer.
+async fn leak(cluster: &TestCluster) -> ConsumerHttpClient {
     let http = TestHttpClient::at(cluster.address(1));
     let consumer = ConsumerHttpClient::new(&http, "mailer")
         .create(value!({"start": "first"}))
@@ -178,19 +178,15 @@ async fn leak(cluster: &TestCluster) -> (ConsumerHttpClient, String) {
     cluster
         .wait_until_executed(http.append("orders/3", "placed").await)
         .await;
-    (
-        consumer,
-        lease["operations"][0]["id"].as_str().unwrap().to_owned(),
-    )
+    consumer
 }
 
 #[test_support::test]
 async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     let scratch = tempfile::tempdir().unwrap();
-    let mut options = parked::options(1, scratch.path(), "leader").with_node_flags(&["--retain-all"]);
-    options.replicator_flags.push("--retain-all".to_owned());
+    let options = parked::options(1, scratch.path(), "leader");
     let mut cluster = TestCluster::start(options).await;
-    let (consumer, id) = leak(&cluster).await;
+    let consumer = leak(&cluster).await;
     let original = watched(&cluster).await;
     let logged = events::log(cluster.replicator_address(1)).await;
     let old = cluster.status(1).await.unwrap();
@@ -260,17 +256,17 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     cluster.wait_until_executed(8).await;
     expect_only_the_erasure(&cluster, &original).await;
 
-    consumer.wait_for(value!({"parked": 1, "pending": 7})).await;
-    let mut others = consumer.consume(5).await;
-    others.sort_unstable();
-    assert_eq!(others, [3, 5, 6, 7, 8]);
     consumer
         .request("POST /retry", value!({"all": true}))
         .await
         .json(200);
-    let lease = consumer.lease("").await;
-    assert_eq!(lease["operations"][0]["id"], id);
-    assert_eq!(lease["operations"][0]["data"], "erased");
+    let mut others = consumer.consume(4).await;
+    others.sort_unstable();
+    assert_eq!(others, [3, 5, 6, 8]);
+    consumer.wait_for(value!({"parked": 0, "pending": 0})).await;
+    let old_url = url(&cluster);
+    let status = cluster.raftctl(&["erase", "status", "--archive", &old_url]).await;
+    status.expect(1, &["predecessor"]);
 
     run_documented_command(&cluster, "--to s3://backups/new", &[])
         .await
@@ -287,7 +283,7 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     paths.push(cluster.directory().join("archive-new"));
     for path in &paths {
         assert!(
-            !files_containing(path, &[b"customers/421".to_vec()]).is_empty(),
+            !files_with(path, b"customers/421").is_empty(),
             "{}",
             path.display()
         );
@@ -311,6 +307,8 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     assert_eq!(json(&archive(&cluster, &flags).await)["erased"], 3);
     for path in paths {
         assert_eq!(files_containing(&path, &traces), [""; 0].map(PathBuf::from));
+        // Objects with tombstones are compressed.
+        assert_eq!(files_with(&path, SECRET.as_bytes()), [""; 0].map(PathBuf::from));
     }
 }
 
@@ -325,6 +323,7 @@ async fn expect_only_the_erasure(cluster: &TestCluster, original: &[Value]) {
             expected["operation"] = value!("erased");
             expected["data"] = value!("erased");
             expected["headers"] = value!({"erased": "true"});
+            expected["erased"] = value!(true);
         }
         expected["resume_token"] = after["resume_token"].clone();
         assert_eq!(*after, expected);
@@ -351,10 +350,9 @@ async fn expect_only_the_erasure(cluster: &TestCluster, original: &[Value]) {
 #[test_support::test]
 async fn a_projection_forgets_what_the_running_cluster_erases() {
     let mut command = PythonInterpreter::find().launcher();
-    let mut options = TestClusterConfig::quick()
+    let options = TestClusterConfig::quick()
         .of(1)
-        .with_node_flags(&["--retain-all", "--allow-erasure"]);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+        .with_node_flags(&["--allow-erasure"]);
     let cluster = TestCluster::start(options).await;
     command.extend(["-c".to_owned(), program(&cluster, PROJECTION, "notes.db")]);
     let expect_notes = async |notes: &str| {
@@ -384,13 +382,15 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
     for (words, output) in [
         ("customers/7 --dry-run", "matches 1 operation of 1 subject"),
         ("customers/7 --archive", "Erasure 6 is committed"),
-        ("erase status --wait", "up to 6 are done"),
         ("--before 30d", "matches nothing"),
     ] {
         run_documented_command(&cluster, words, &[])
             .await
             .expect(0, &[output]);
     }
+    run_documented_command(&cluster, "erase status --wait", &[])
+        .await
+        .expect(1, &["not done in archive", "--archive URL"]);
     run_documented_command(&cluster, "erase status --archive", &[])
         .await
         .expect(1, &["not done in archive"]);
@@ -412,9 +412,6 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
 #[test_support::test]
 async fn events_of_a_customer_are_unreadable_once_the_key_is_destroyed() {
     let python = PythonInterpreter::find();
-    if !python.succeeds("import cryptography") {
-        requirements::skip("Python cannot import cryptography: install python3-cryptography");
-    }
     let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let keys = cluster.directory().join("keys.db");
     let source = manual::blocks("docs/guides/encryption.md", "python").concat();

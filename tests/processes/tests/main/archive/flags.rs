@@ -36,7 +36,12 @@ async fn last_is_an_index_and_tail_is_a_count() {
 async fn period_is_spelled_out_with_a_warning_if_it_is_short() {
     let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=2).await;
-    let short = archive(&cluster, &["--once", "--keep", "6m"]).await;
+    for flag in ["--keep", "--erase-after"] {
+        archive(&cluster, &["--once", flag, "6m"])
+            .await
+            .expect(2, &["6min"]);
+    }
+    let short = archive(&cluster, &["--once", "--keep", "6min"]).await;
     short.expect(0, &["read as 6 minutes", "shorter than the snapshot interval"]);
     let long = archive(&cluster, &["--once", "--keep", "30d"]).await;
     assert!(long.expect(0, &["read as 30 days"]).stderr.is_empty(), "{long:?}");
@@ -72,7 +77,7 @@ async fn files_and_directories_follow_the_umask() {
         }
     }
     assert_eq!(
-        files, 5,
-        "the check, a segment, the level, a manifest and its data"
+        files, 6,
+        "the check, a segment, the level, retain-all, a manifest and its data"
     );
 }

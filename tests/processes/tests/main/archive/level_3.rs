@@ -89,7 +89,11 @@ async fn attributes_survive_archive_and_restore_which_ends_with_a_submission() {
     assert_eq!((&planned["index"], &planned["time"]), (&value!(4), &value!(time)));
 
     let file = cluster.directory().join("saved").display().to_string();
-    let saved = json(&cluster.raftctl(&["snapshot", "save", &file, "-o", "json"]).await);
+    let saved = json(
+        &cluster
+            .raftctl(&["snapshot", "save", "--state-only", &file, "-o", "json"])
+            .await,
+    );
     assert_eq!(
         (&saved["time"], &saved["attributes_hash"]),
         (&original[4]["time"], &value!(format!("{hash:016x}")))
@@ -106,10 +110,7 @@ async fn attributes_survive_archive_and_restore_which_ends_with_a_submission() {
 
 #[test_support::test]
 async fn cluster_that_retains_all_operations_gets_them_back_despite_keep() {
-    let mut options = TestClusterConfig::quick()
-        .of(1)
-        .with_node_flags(&["--retain-all"]);
-    options.replicator_flags.push("--retain-all".to_owned());
+    let options = TestClusterConfig::quick().of(1);
     let mut cluster = TestCluster::start(options).await;
     append_orders(&cluster).await;
     let mut deleted = String::new();
@@ -136,7 +137,7 @@ async fn cluster_that_retains_all_operations_gets_them_back_despite_keep() {
     cluster
         .replicator(1)
         .process()
-        .wait_for_line("Node 1 executes op=next at index=37")
+        .wait_for_line("Node 1 executes op=<4 bytes> at index=37")
         .await;
     let lines = cluster.replicator(1).process().stdout();
     let executed = lines.iter().filter(|line| line.contains(" executes ")).count();

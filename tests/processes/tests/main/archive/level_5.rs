@@ -9,7 +9,7 @@ use processes::events;
 use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::orders::SampleOrderEvent;
 use processes::process::{self, FinishedProcess};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::{ReleasedBinaries, upgrade_at_once};
 use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use raftlog_client::{Append, Options as ClientOptions};
@@ -19,14 +19,6 @@ use serde_json::{Value, json as value};
 use super::{archive, json, lose_all_data, url};
 use crate::consumers::ConsumerHttpClient;
 use crate::http_api::client::TestHttpClient;
-
-fn event_store() -> TestClusterConfig {
-    let mut options = TestClusterConfig::quick()
-        .of(1)
-        .with_node_flags(&["--retain-all"]);
-    options.replicator_flags.push("--retain-all".to_owned());
-    options
-}
 
 /// Appends these events as one submission, and returns the length of their data.
 async fn append_orders(cluster: &TestCluster, numbers: Range<u64>) -> u64 {
@@ -86,7 +78,7 @@ async fn add_member(cluster: &mut TestCluster) -> u32 {
 
 #[test_support::test]
 async fn a_restored_replicator_serves_readers_consumers_and_new_members() {
-    let mut cluster = TestCluster::start(event_store()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let http = TestHttpClient::at(cluster.address(1));
     let consumer = ConsumerHttpClient::new(&http, "c")
         .create(value!({"start": "first"}))
@@ -123,7 +115,7 @@ async fn a_restored_replicator_serves_readers_consumers_and_new_members() {
     for node in [1, second] {
         let replicator = cluster.replicator(node).process();
         replicator
-            .wait_for_line(&format!("Node {node} executes op=next at index=501"))
+            .wait_for_line(&format!("Node {node} executes op=<4 bytes> at index=501"))
             .await;
         let lines = replicator.stdout();
         assert_eq!(
@@ -144,7 +136,7 @@ async fn a_restored_replicator_serves_readers_consumers_and_new_members() {
 
 #[test_support::test]
 async fn a_history_that_begins_later_is_restored_with_an_erasure_and_copied() {
-    let mut cluster = TestCluster::start(event_store()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     for numbers in [0..10, 10..20, 20..200] {
         append_orders(&cluster, numbers).await;
         archive(&cluster, &["--once"]).await.expect(0, &[]);
@@ -179,7 +171,7 @@ async fn a_history_that_begins_later_is_restored_with_an_erasure_and_copied() {
 
 #[test_support::test]
 async fn a_state_machine_starts_from_the_newest_snapshot_of_a_moved_history() {
-    let mut options = event_store();
+    let mut options = TestClusterConfig::quick().of(1);
     let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
     machines.start_all();
     let mut cluster = TestCluster::start(options).await;
@@ -216,8 +208,7 @@ async fn a_state_machine_starts_from_the_newest_snapshot_of_a_moved_history() {
 #[test_support::test]
 async fn a_restore_fits_a_volume_that_is_smaller_than_the_history() {
     let volumes = TestVolume::mount_each(1, 32);
-    let mut options = event_store();
-    options.replicator_flags.push("--executor=none".to_owned());
+    let mut options = TestClusterConfig::quick().of(1);
     let large = TestCluster::start(options.clone()).await;
     for number in 1..=40 {
         large
@@ -255,51 +246,35 @@ async fn a_restore_fits_a_volume_that_is_smaller_than_the_history() {
 }
 
 #[test_support::test]
-async fn version_0_3_reads_the_archive_until_the_raise_and_then_stops_without_damage() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    let cluster = release.start_upgraded(event_store()).await;
-    let url = url(&cluster);
-    let released = async |more: &[&str]| {
-        let arguments = cluster.with_addresses(&[&["archive", "--to", &url], more].concat());
-        process::run(&release.path("raftctl"), &arguments, b"").await
-    };
+async fn an_archive_of_level_4_is_continued_and_only_then_restored_into_a_replicator() {
+    let release = ReleasedBinaries::unpack();
+    let mut cluster = release.start_at_level_4(TestClusterConfig::quick().of(1)).await;
     let node = format!("--data-dir={}/new", cluster.directory().display());
     let same = node.replace("--data-dir", "--replicator-data-dir");
     let plan = ["restore", &node, &same, "--id=1", "--dry-run", "--output=json"];
     append_orders(&cluster, 0..100).await;
-    archive(&cluster, &["--once"]).await.expect(0, &[]);
-    released(&["verify"]).await.expect(0, &["100 operations"]);
+    let once = cluster.with_addresses(&["archive", "--to", &url(&cluster), "--once"]);
+    process::run(&release.path("raftctl"), &once, b"")
+        .await
+        .expect(0, &[]);
     assert_eq!(
         json(&archive(&cluster, &plan).await)["replicator_data_dir"],
         Value::Null
     );
 
-    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
+    upgrade_at_once(&mut cluster).await;
     append_orders(&cluster, 100..200).await;
+    let original = history(&cluster, 1, 1).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     archive(&cluster, &plan)
         .await
         .expect(2, &["give two directories"]);
-    // In the second round, the last segment is too short to be compressed, so the released archiver gets as far as its repairs.
-    for next in [200, 201] {
-        let before = volume::files(&segments(&cluster).await);
-        for command in [
-            &["--once"][..],
-            &["verify"],
-            &["restore", &node, "--id=1", "--yes"],
-        ] {
-            let rejected = released(command).await;
-            let said = rejected.text() + &rejected.stderr.concat();
-            assert!(
-                rejected.code == 1 && said.contains("use a newer binary"),
-                "{command:?}: {said}"
-            );
-        }
-        assert_eq!(volume::files(&segments(&cluster).await), before);
-        append_orders(&cluster, next..next + 1).await;
-        archive(&cluster, &["--once"]).await.expect(0, &[]);
-    }
     archive(&cluster, &["verify"])
         .await
-        .expect(0, &["202 operations", "intact"]);
+        .expect(0, &["200 operations", "intact"]);
+    lose_all_data(&mut cluster).await;
+    restore_both(&mut cluster, &[]).await.expect(0, &[]);
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    assert_eq!(history(&cluster, 1, 1).await, original);
 }

@@ -4,6 +4,7 @@ mod changes;
 mod consumers;
 mod delivery;
 mod erasure;
+mod expiring_state_machine;
 mod flags;
 mod level_3;
 mod level_5;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::cluster::TestClusterConfig;
 use processes::permit::TestClusterPermit;
-use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
+use processes::released::{ReleasedBinaries, upgrade_at_once};
 use serde_json::{Value, json};
 
 use super::{archive, restore_with};
@@ -49,29 +49,16 @@ async fn expect_parked(consumer: &ConsumerHttpClient, count: usize) {
     consumer.flush_acks(u32::try_from(index).unwrap()).await;
 }
 
-async fn roll_back(cluster: &mut TestCluster, release: &ReleasedBinaries) {
-    cluster.kill_all().await;
-    for member in cluster.numbers() {
-        cluster.node(member).install_from(&release.path("raft-node"));
-        cluster
-            .replicator(member)
-            .install_from(&release.path("raft-replicator"));
-    }
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-}
-
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn pool_survives_a_rollback_changes_of_leader_a_snapshot_an_erasure_and_a_restore() {
-    let mut config = TestClusterConfig::with_timings("2s..3s", "100ms")
+    let config = TestClusterConfig::with_timings("2s..3s", "100ms")
         .of(3)
-        .with_node_flags(&["--retain-all", "--allow-erasure"]);
-    config.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
+        .with_node_flags(&["--allow-erasure"]);
+    let release = ReleasedBinaries::unpack();
     // An election would end the leases, and beside other clusters this load can cause one.
     let _room = TestClusterPermit::for_heavy_load().await;
-    let mut cluster = release.start_upgraded(config).await;
+    let mut cluster = release.start_at_level_4(config).await;
     let consumer = ConsumerHttpClient::at(&cluster, 1, "jobs")
         .create(json!({"start": "first", "lease_timeout": "1h"}))
         .await;
@@ -80,14 +67,17 @@ async fn pool_survives_a_rollback_changes_of_leader_a_snapshot_an_erasure_and_a_
     }
     end_leases(&consumer, SHARE, "park").await;
     consumer.flush_acks(1).await;
-    let stalled = json!({"parked": SHARE, "stalled": "TOO_MANY_QUEUES"});
-    consumer.wait_for(stalled.clone()).await;
-    roll_back(&mut cluster, &release).await;
-    consumer.wait_for(stalled).await;
+    consumer
+        .wait_for(json!({"parked": SHARE, "stalled": "TOO_MANY_QUEUES"}))
+        .await;
 
     upgrade_at_once(&mut cluster).await;
-    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
     end_leases(&consumer, QUEUES - SHARE, "park").await;
+    consumer.flush_acks(2).await;
+    release.roll_back_at_once(&mut cluster).await;
+    expect_parked(&consumer, QUEUES).await;
+    upgrade_at_once(&mut cluster).await;
+    expect_parked(&consumer, QUEUES).await;
     consumer.http.append("running", "x").await;
     let running = consumer.lease("").await;
     let leader = cluster.others(&[1, cluster.leader().await])[0];
@@ -97,7 +87,10 @@ async fn pool_survives_a_rollback_changes_of_leader_a_snapshot_an_erasure_and_a_
     expect_parked(&consumer, QUEUES).await;
 
     let file = cluster.directory().join("backup").display().to_string();
-    cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+    cluster
+        .raftctl(&["snapshot", "save", "--state-only", &file])
+        .await
+        .expect(0, &[]);
     cluster.node(leader).kill().await;
     cluster.leader_among(&cluster.others(&[leader])).await;
     expect_parked(&consumer, QUEUES).await;

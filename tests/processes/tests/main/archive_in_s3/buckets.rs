@@ -62,10 +62,9 @@ async fn checksums_are_sent_only_to_a_bucket_that_needs_them() {
 
 #[test_support::test]
 async fn an_erasure_finishes_with_either_form_of_etag_or_the_first_start_warns() {
-    let mut options = TestClusterConfig::quick()
+    let options = TestClusterConfig::quick()
         .of(1)
-        .with_node_flags(&["--retain-all", "--allow-erasure"]);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+        .with_node_flags(&["--allow-erasure"]);
     let cluster = TestCluster::start(options).await;
     submit(&cluster, 3).await;
     let mut usable = Vec::new();
@@ -91,7 +90,7 @@ async fn an_erasure_finishes_with_either_form_of_etag_or_the_first_start_warns()
         }
     }
     cluster
-        .raftctl(&["erase", "--index=2", "--yes", "--wait"])
+        .raftctl(&["erase", "--index=2", "--yes", "--wait", "--gone=archive"])
         .await
         .expect(0, &[]);
     for store in usable {

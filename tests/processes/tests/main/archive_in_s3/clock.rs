@@ -28,7 +28,7 @@ async fn jumps_of_the_clock_leave_a_complete_archive() {
         URL,
         "--flush-interval=20ms",
         "--snapshot-every=200ms",
-        "--keep=5m",
+        "--keep=5min",
     ];
     let mut archiver = s3.start_archive_with("archiver", &cluster, &flags, &variables);
     // S3 accepts requests whose time is off by up to 15 minutes.

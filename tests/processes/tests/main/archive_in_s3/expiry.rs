@@ -1,15 +1,11 @@
-//! The archive of a cluster with `--expire`, and archivers that do not support feature level 6.
-
-use std::process::Stdio;
+//! The archive of a cluster with `--expire`.
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::process::{self, FinishedProcess, TestProcess};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::process::FinishedProcess;
 use processes::s3::TestS3Server;
 use processes::secrets::files_with;
 use processes::wait::eventually;
 use processes::{events, http};
-use raftlog_proto::v1::NodeStatus;
 use serde_json::Value;
 
 use super::{URL, json, wait_for};
@@ -18,14 +14,10 @@ use super::{URL, json, wait_for};
 const INTENDED_RULE: &str = "--expire=jobs/=1d";
 const MISTAKEN_RULE: &str = "--expire=jobs/=1s";
 
-fn event_store(mut config: TestClusterConfig) -> TestClusterConfig {
-    config.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    config.with_node_flags(&["--retain-all", "--allow-erasure"])
-}
-
 async fn start_with_rule() -> (TestCluster, TestS3Server) {
-    let config = event_store(TestClusterConfig::quick().of(1));
-    let cluster = TestCluster::start(config.with_node_flags(&[INTENDED_RULE, "--expire-grace=0s"])).await;
+    let flags = ["--allow-erasure", INTENDED_RULE, "--expire-grace=0s"];
+    let config = TestClusterConfig::quick().of(1).with_node_flags(&flags);
+    let cluster = TestCluster::start(config).await;
     let s3 = TestS3Server::start(&cluster, &cluster.directory().join("s3"), &[]).await;
     (cluster, s3)
 }
@@ -110,7 +102,6 @@ async fn restore(cluster: &mut TestCluster, s3: &TestS3Server, more: &[&str]) ->
 
 #[test_support::test(ObjectStore)]
 async fn a_restore_undoes_a_mistaken_rule_but_no_erasure() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
     let (mut cluster, s3) = start_with_rule().await;
     let mut indexes = Vec::new();
     for subject in [
@@ -128,13 +119,13 @@ async fn a_restore_undoes_a_mistaken_rule_but_no_erasure() {
     expire_until_only(&mut cluster, "orders/1 orders/2").await;
 
     // The first erasure seals the jobs, so the others meet a hole.
-    let by_subject = cluster.with_addresses(&["erase", "--subject=jobs/3", "--yes", "--wait"]);
-    process::run(&release.path("raftctl"), &by_subject, b"")
+    cluster
+        .raftctl(&["erase", "--subject=jobs/3", "--yes", "--wait", "--gone=archive"])
         .await
         .expect(0, &["is committed"]);
     let by_time = format!("--before={}", second[0]["time"].as_str().unwrap());
     let by_index = format!("--index={}", indexes[4]);
-    for selection in [&["--prefix=jo", &by_time][..], &[&by_index]] {
+    for selection in [&["--prefix=jo", "--force", &by_time][..], &[&by_index]] {
         let erased = cluster
             .raftctl(&[&["erase", "--yes"][..], selection].concat())
             .await;
@@ -156,10 +147,7 @@ async fn a_restore_undoes_a_mistaken_rule_but_no_erasure() {
     restore(&mut cluster, &s3, &["--ignore-expiry"]).await;
     append(&cluster, "orders/3").await;
     assert_eq!(kept(&cluster).await, "orders/1 jobs/2 jobs/5 orders/2 orders/3");
-    let replay = cluster.with_addresses(&["watch"]);
-    process::run(&release.path("raftctl"), &replay, b"")
-        .await
-        .expect(0, &["jobs/2-data"]);
+    cluster.raftctl(&["watch"]).await.expect(0, &["jobs/2-data"]);
 }
 
 #[test_support::test(ObjectStore)]
@@ -204,131 +192,4 @@ async fn a_late_archiver_stores_holes_and_says_so() {
         .archive(&cluster, &["--to=s3://backups/restored", "--once"])
         .await;
     again.expect(0, &["3 operations between"]);
-}
-
-fn old_archiver(status: &NodeStatus) -> &str {
-    status.feature_gate.as_ref().map_or("", |gate| &gate.old_archiver)
-}
-
-async fn wait_for_findings_about_backups(cluster: &TestCluster, expected: usize) {
-    eventually("the findings about a rejected archiver", async || {
-        let text = cluster.raftctl(&["explain"]).await.text();
-        let found = text.matches("Its backups have stopped").count();
-        (found == expected).then_some(()).ok_or(text)
-    })
-    .await;
-}
-
-#[test_support::test(ObjectStore)]
-async fn an_archiver_of_version_0_4_holds_back_the_first_use_of_level_6_and_then_stops() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
-    let mut cluster = release
-        .start_upgraded(event_store(
-            TestClusterConfig::with_timings("4s..5s", "100ms").of(2),
-        ))
-        .await;
-    let s3 = TestS3Server::start(&cluster, &cluster.directory().join("s3"), &[]).await;
-    cluster.make_leader(1).await;
-    let environment = s3.environment();
-    let environment: Vec<_> = environment
-        .iter()
-        .map(|(name, value)| (*name, value.as_str()))
-        .collect();
-    // It calls only the follower.
-    let node = format!("--endpoints=127.0.0.1:{}", cluster.port(2));
-    let replicator = format!("--replicators=127.0.0.1:{}", cluster.replicator_port(2));
-    let start_old = |mode: &str| {
-        let arguments = [&node, &replicator, "archive", "--to", URL, mode];
-        TestProcess::spawn_with(
-            "old archiver",
-            &release.path("raftctl"),
-            &arguments,
-            &environment,
-            Stdio::null(),
-        )
-    };
-    let limit = ["consumer", "add", "mail", "--start=first", "--max-leases=1"];
-    let schedule = [
-        "schedule",
-        "set",
-        "--subject=orders/9",
-        "--name=late",
-        "--after=1h",
-        "x",
-    ];
-    let assert_rejected = |finished: FinishedProcess, words: &str| {
-        assert!(
-            finished.code != 0 && finished.stderr.concat().contains(words),
-            "{:?}",
-            finished.stderr
-        );
-    };
-
-    append(&cluster, "orders/1").await;
-    assert!(start_old("--once").wait().await.success());
-    assert_rejected(cluster.raftctl(&limit).await, "needs feature level 6");
-    assert_rejected(cluster.raftctl(&schedule).await, "feature level 6");
-    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
-    cluster
-        .wait_for(1, "the report of the follower", |it| {
-            old_archiver(it).contains("node 2")
-        })
-        .await;
-    assert_rejected(cluster.raftctl(&limit).await, "an archiver of version 0.4.0");
-    assert_rejected(cluster.raftctl(&schedule).await, "an archiver of version 0.4.0");
-    assert!(cluster.raftctl(&["explain"]).await.text().contains("archiver"));
-    let index = append(&cluster, "orders/2").await;
-    let mut old = start_old("--snapshot-every=1s");
-    wait_for(
-        &mut old,
-        0,
-        &format!("archived a snapshot after operation {index}"),
-    )
-    .await;
-    old.kill().await;
-    cluster.kill_all().await;
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-    assert_rejected(cluster.raftctl(&limit).await, "an archiver of version 0.4.0");
-
-    // It asks for the consumers only once in this interval, and writes what it has read when its watch ends.
-    let mut old = start_old("--flush-interval=1h");
-    wait_for(&mut old, 0, "archiving cluster").await;
-    eventually("the watch of the old archiver", async || {
-        let metrics = http::get(cluster.replicator_http_port(2), "/metrics").await?.body;
-        metrics
-            .contains("raft_replicator_watchers 1\n")
-            .then_some(())
-            .ok_or(metrics)
-    })
-    .await;
-    eventually("the first use, after the call of a newer archiver", async || {
-        s3.archive(&cluster, &["--to=s3://backups/other", "--once"])
-            .await
-            .expect(0, &[]);
-        let added = cluster.raftctl(&limit).await;
-        (added.code == 0).then_some(()).ok_or(added.stderr.concat())
-    })
-    .await;
-    append(&cluster, "orders/3").await;
-    eventually("the end of that watch", async || {
-        let metrics = http::get(cluster.replicator_http_port(2), "/metrics").await?.body;
-        metrics
-            .contains("raft_replicator_watchers 0\n")
-            .then_some(())
-            .ok_or(metrics)
-    })
-    .await;
-    old.signal(rustix::process::Signal::TERM);
-    let failure = wait_for(&mut old, 0, "the positions of consumers").await;
-    assert!(failure.contains("archiver of version 0.5.0"), "{failure}");
-    old.wait().await;
-    wait_for_findings_about_backups(&cluster, 1).await;
-    let read = async || subjects(&s3.archive(&cluster, &["read", URL, "--output=json"]).await);
-    assert_eq!(read().await, "orders/1 orders/2");
-    s3.archive(&cluster, &["--to", URL, "--once"])
-        .await
-        .expect(0, &[]);
-    assert_eq!(read().await, "orders/1 orders/2 orders/3");
-    wait_for_findings_about_backups(&cluster, 0).await;
 }

@@ -31,7 +31,11 @@ fn json(of: &FinishedProcess) -> Value {
 }
 
 async fn start() -> (TestCluster, TestS3Server) {
-    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    start_with(TestClusterConfig::quick().of(1)).await
+}
+
+async fn start_with(options: TestClusterConfig) -> (TestCluster, TestS3Server) {
+    let cluster = TestCluster::start(options).await;
     let directory = cluster.directory().join("s3");
     let s3 = TestS3Server::start(&cluster, &directory, &[]).await;
     (cluster, s3)
@@ -273,10 +277,10 @@ async fn corrupt_objects_in_s3_are_named_and_not_restored() {
     s3.archive(&cluster, &["verify", URL]).await.expect(0, &[]);
 }
 
-/// Old objects are deleted while the archive grows. Everything that `list` offers can be restored.
+/// Beside a cap, old objects are deleted while the archive grows. Everything that `list` offers can be restored.
 #[test_support::test(ObjectStore)]
 async fn old_objects_in_s3_are_deleted() {
-    let (cluster, s3) = start().await;
+    let (cluster, s3) = start_with(TestClusterConfig::quick().of(1).with_cap()).await;
     let flags = [
         "--to",
         URL,
@@ -324,17 +328,15 @@ async fn old_objects_in_s3_are_deleted() {
     }
 }
 
-/// Both binaries reach the point at which they need credentials, without the other on PATH.
+/// It reaches the point at which it needs credentials, without another binary beside it.
 #[test_support::test]
-async fn raftctl_and_its_alias_contain_the_client_for_s3() {
-    for name in ["raftctl", "raftctl-archive"] {
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-        let alone = directory.path().join(name);
-        std::fs::hard_link(binaries::path(name), &alone).expect("a new link");
-        let half = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "")];
-        let listed = process::run_with(&alone, &["archive", "list", URL], &half, &[]).await;
-        listed.expect(1, &["AWS_SECRET_ACCESS_KEY is not"]);
-    }
+async fn raftctl_contains_the_client_for_s3() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let alone = directory.path().join("raftctl");
+    std::fs::hard_link(binaries::path("raftctl"), &alone).expect("a new link");
+    let half = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "")];
+    let listed = process::run_with(&alone, &["archive", "list", URL], &half, &[]).await;
+    listed.expect(1, &["AWS_SECRET_ACCESS_KEY is not"]);
 }
 
 #[test_support::test(ObjectStore)]

@@ -48,7 +48,7 @@ pub(super) async fn https(
     answer: impl Fn(&str) -> (u16, String) + Clone + Send + 'static,
 ) -> String {
     let identity = raftlog_tls::key_pair(&certificates.path("peer.crt"), &certificates.path("peer.key"));
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(raftlog_tls::provider())
         .with_safe_default_protocol_versions()
         .expect("ring supports them")
         .with_no_client_auth()

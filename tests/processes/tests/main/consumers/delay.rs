@@ -19,7 +19,8 @@ fn time_of(text: &Value) -> SystemTime {
 
 #[test_support::test]
 async fn operations_are_scheduled_until_their_delay_has_passed() {
-    let (cluster, consumer) = workers::start(json!({"delay": "30m"})).await;
+    let options = TestClusterConfig::quick().of(1).with_cap();
+    let (cluster, consumer) = workers::start_with(options, json!({"delay": "30m"})).await;
     append_all(&consumer.http, ["a", "b", "a"]).await;
     let scheduled = json!({
         "delay": "30m", "scheduled": 3, "pending": 0, "pending_unparked": 0, "position": 0, "oldest_pending_time": null,
@@ -80,7 +81,7 @@ async fn operations_are_scheduled_until_their_delay_has_passed() {
     assert_eq!(consumer.consume(3).await.len(), 3);
 }
 
-/// Retention threatens scheduled operations too, although none is pending.
+/// A cap threatens scheduled operations too, although none is pending.
 async fn expect_gauge_and_retention(cluster: &TestCluster) {
     let client = cluster.client(ClientOptions::default());
     eventually("a share of the retention to be used", async || {

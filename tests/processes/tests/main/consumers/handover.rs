@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use raftlog_client::testing::DevServer;
 use rustix::process::Signal;
@@ -133,50 +132,9 @@ async fn leases_survive_a_restart_of_dev() {
         )
     };
     let (server, consumer) = start();
-    // The setting shows that the first call already has feature level 5.
-    let mut settings = settings();
-    settings["attempt_timeout"] = json!("1h");
-    let slow = begin_work(&consumer.create(settings).await).await;
+    let slow = begin_work(&consumer.create(settings()).await).await;
     drop(server);
     let (_server, consumer) = start();
-    finish_work(&consumer, &slow).await;
-}
-
-#[test_support::test]
-async fn leases_survive_a_stop_only_once_level_5_is_raised() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    let mut cluster = release.start_upgraded(TestClusterConfig::quick().of(1)).await;
-    let consumer = ConsumerHttpClient::at(&cluster, 1, NAME).create(settings()).await;
-    let restart = async |cluster: &mut TestCluster| {
-        stop(cluster, 1, ShutdownOrder::NodeFirst).await;
-        cluster.start_all();
-        cluster.wait_until_ready().await;
-    };
-    let slow = begin_work(&consumer).await;
-    consumer.flush_acks(1).await;
-    restart(&mut cluster).await;
-    consumer.wait_for(json!({"pending": 2, "leased": 0})).await;
-    assert!(!consumer.end(&slow, json!({})).await);
-    assert_eq!(consumer.consume(2).await, [1, 3]);
-
-    let limit = json!({"attempt_timeout": "1h"});
-    for (line, body) in [
-        ("PUT", limit.clone()),
-        ("PUT", json!({"delay": "1h"})),
-        ("POST /pull?wait=0s", json!({"delay": "1h"})),
-        ("POST /pause", Value::Null),
-    ] {
-        consumer
-            .request(line, body)
-            .await
-            .problem(503, "FEATURE_UNAVAILABLE");
-    }
-    consumer.request("PUT", json!({"delay": "0s"})).await.json(200);
-    assert_eq!(consumer.progress("unused").await["state"], "done");
-    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
-    consumer.request("PUT", limit).await.json(200);
-    let slow = begin_work(&consumer).await;
-    restart(&mut cluster).await;
     finish_work(&consumer, &slow).await;
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use processes::api;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
-use raftlog_proto::v1::{ExportConsumersRequest, cluster_client::ClusterClient};
+use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::{error, reason};
 use serde_json::{Value, json};
 
@@ -14,7 +14,9 @@ use super::{ConsumerHttpClient, append_all, indexes};
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn missing_operations_are_read_from_another_member_and_never_skipped() {
-    let options = TestClusterConfig::with_timings("2s..3s", "100ms").of(3);
+    let options = TestClusterConfig::with_timings("2s..3s", "100ms")
+        .of(3)
+        .with_cap();
     let mut cluster =
         TestCluster::start(options.with_node_flags(&["--snapshot-every-operations", "10"])).await;
     let leader = cluster.leader().await;
@@ -139,7 +141,7 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
     }
     let mut alone = ClusterClient::new(api::channel(cluster.address(other)));
     eventually("the export to be refused", async || {
-        let exported = alone.export_consumers(ExportConsumersRequest::default()).await;
+        let exported = alone.export_consumers(api::export_request()).await;
         let reason = exported.err().and_then(|status| error::reason_of(&status));
         (reason.as_deref() == Some(reason::NO_LEADER))
             .then_some(())
@@ -152,6 +154,7 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
 async fn a_consumer_that_is_caught_up_survives_a_crash_that_loses_the_history() {
     let options = TestClusterConfig::quick()
         .of(1)
+        .with_cap()
         .with_node_flags(&["--snapshot-every-operations", "10"]);
     let mut cluster = TestCluster::start(options).await;
     let quiet = ConsumerHttpClient::at(&cluster, 1, "quiet")
@@ -159,7 +162,7 @@ async fn a_consumer_that_is_caught_up_survives_a_crash_that_loses_the_history() 
         .await;
     let mut node = ClusterClient::new(api::channel(cluster.address(1)));
     let mut revision = async || {
-        node.export_consumers(ExportConsumersRequest::default())
+        node.export_consumers(api::export_request())
             .await
             .unwrap()
             .into_inner()

@@ -1,8 +1,5 @@
 //! An owner pauses a consumer, has a subject delivered again, and asks how far the consumers are with a subject.
 
-use processes::cluster::TestClusterConfig;
-use processes::released::{ReleasedBinaries, ReleasedVersion};
-use processes::wait::eventually;
 use serde_json::{Value, json};
 
 use super::workers::start;
@@ -129,32 +126,5 @@ async fn a_subject_shows_its_state_in_each_consumer_that_has_it() {
     for parameters in ["subject=%0A", "subject=a&subject=b"] {
         let rejected = consumer.http.get(&format!("/v1/consumers?{parameters}")).await;
         rejected.problem(400, "INVALID_REQUEST");
-    }
-}
-
-#[test_support::test]
-async fn calls_that_an_old_replicator_does_not_know_advise_an_upgrade() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    let mut cluster = release.start_upgraded(TestClusterConfig::quick().of(1)).await;
-    cluster.replicator(1).terminate().await;
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-    let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
-    for (line, body) in [
-        ("POST /resume", Value::Null),
-        ("POST /redeliver", json!({"subject": "a", "from": 1})),
-    ] {
-        eventually("the advice to upgrade", async || {
-            let response = consumer.request(line, body.clone()).await;
-            let problem = String::from_utf8_lossy(&response.body).into_owned();
-            problem
-                .contains("too old for this call")
-                .then_some(())
-                .ok_or(problem)
-        })
-        .await;
     }
 }

@@ -10,8 +10,15 @@ use super::{ConsumerHttpClient, append_all, indexes};
 const NO_LEASES: [Value; 0] = [];
 
 /// A cluster of one member with the consumer `c`. Its leases do not expire and its retries come at once, unless `settings` say otherwise.
-pub(crate) async fn start(mut settings: Value) -> (TestCluster, ConsumerHttpClient) {
-    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+pub(crate) async fn start(settings: Value) -> (TestCluster, ConsumerHttpClient) {
+    start_with(TestClusterConfig::quick().of(1), settings).await
+}
+
+pub(super) async fn start_with(
+    options: TestClusterConfig,
+    mut settings: Value,
+) -> (TestCluster, ConsumerHttpClient) {
+    let cluster = TestCluster::start(options).await;
     for (name, default) in [
         ("start", "first"),
         ("lease_timeout", "1h"),

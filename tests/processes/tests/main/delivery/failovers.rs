@@ -4,7 +4,7 @@ use std::fs;
 
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process::{self, FinishedProcess};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::ReleasedBinaries;
 use processes::wait::eventually;
 use processes::{binaries, http};
 use raftlog_client::NewOperation;
@@ -257,18 +257,16 @@ async fn a_leader_whose_replicator_catches_up_gives_no_outdated_answer() {
 }
 
 #[test_support::test]
-async fn version_0_2_ignores_the_file_with_the_errors() {
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+async fn parked_operations_keep_their_errors_after_a_rollback() {
+    let released = ReleasedBinaries::unpack();
     let mut stage =
         DeliveryFailoverFixture::start_by("park", |options| released.start_upgraded(options)).await;
     assert_eq!(stage.outcome(1, "a", "bad").await, "parked");
     let leader = stage.cluster.leader().await;
     stage.wait_for_mark(leader, 1).await;
-    let replicator = stage.cluster.replicator(leader);
-    replicator.terminate().await;
-    assert!(replicator.directory().join("parked-errors").exists());
-    replicator.install_from(&released.path("raft-replicator"));
-    replicator.start();
+    stage.cluster.replicator(leader).terminate().await;
+    released.roll_back_at_once(&mut stage.cluster).await;
+    stage.cluster.make_leader(leader).await;
     let listed = wait_until_parked(&stage.cluster, &[1]).await;
     assert_eq!(listed[0]["error"], "exit code 65: first reason");
 }

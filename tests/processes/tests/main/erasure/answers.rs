@@ -21,7 +21,6 @@ use tonic::Streaming;
 
 use super::{
     DATA, ERROR, HEADER, OTHER, SECRET, SUBJECT, append, append_other, erasable, erase, park, secret_request,
-    wait_until_done,
 };
 use crate::consumers::ConsumerHttpClient;
 use crate::expired_reads::wait_until_expired;
@@ -78,7 +77,6 @@ const WITHOUT_DATA: &[&str] = &[
     "Raft/TimeoutNow",
     "Raft/CompareHash",
     "Raft/AnnounceAddresses",
-    "Raft/ReportArchiver",
     "Raft/ReadResults",
     "Replicator/HashOperations",
     "Replicator/LookUpSubjects",
@@ -114,7 +112,9 @@ async fn no_rpc_and_no_route_returns_erased_data() {
             "{call}: {response}"
         );
     }
-    wait_until_done(&cluster).await;
+    // The call of `ExportConsumers` has counted as that of an archiver.
+    let status = ["erase", "status", "--wait", "--timeout=1m", "--gone=archive"];
+    cluster.raftctl(&status).await.expect(0, &["are done"]);
     for (call, response) in all_responses(&cluster, index, SecretState::Erased(erasure)).await {
         assert!(!response.contains(SECRET), "{call}: {response}");
     }
@@ -132,7 +132,9 @@ async fn no_rpc_and_no_route_returns_erased_data() {
 #[test_support::test]
 async fn no_rpc_and_no_route_returns_expired_data() {
     let rule = format!("--expire={SUBJECT}=1s");
-    let cluster = TestCluster::start(erasable(2).with_node_flags(&[&rule, "--expire-grace=0s"])).await;
+    let cluster =
+        TestCluster::start(erasable(2).with_node_flags(&[&rule, "--force-expire", "--expire-grace=0s"]))
+            .await;
     let http = TestHttpClient::at(cluster.address(1));
     ConsumerHttpClient::new(&http, "brake")
         .create(json!({"start": "first"}))
@@ -440,7 +442,7 @@ impl ErasureVerificationClient {
                     }),
                     commit_index: self.index,
                     request: Some(consumer_call::Request::Queues(queues)),
-                    affordable_pool_size: None,
+                    affordable_pool_size: 0,
                 };
                 rpc_or_rejection(self.replicator, name, request).await
             }
@@ -687,6 +689,9 @@ impl ErasureVerificationClient {
         let response = http.request(&line, &headers, body).await;
         assert!(
             [200, 204, 409, 412].contains(&response.status)
+                || (response.status == 400
+                    && route.ends_with("/redeliver")
+                    && matches!(self.state, SecretState::Erased(_)))
                 || ([404, 410].contains(&response.status) && self.state == SecretState::Expired),
             "{line}: {response:?}"
         );

@@ -8,7 +8,6 @@ use std::{fs, io};
 
 use processes::cluster::TestCluster;
 use processes::process::{self, FinishedProcess, TestProcess};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::s3::{self, TestS3Server};
 use processes::wait::eventually;
 use processes::{binaries, http};
@@ -18,11 +17,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{
     DATA, ERROR, HEADER, SECRET, SUBJECT, append_other, append_secret, assert_fails, assert_no_secret,
-    directories, erasable, erase, history, park, printed, wait_until_done, wait_until_stored,
-    with_tombstones,
+    directories, erasable, erase, history, park, printed, wait_until_stored, with_tombstones,
 };
 use crate::consumers::append_all;
 use crate::http_api::client::TestHttpClient;
+use crate::recover::{copy, recover};
 
 pub(super) struct ErasureArchiveFixture<'a> {
     url: String,
@@ -33,7 +32,11 @@ pub(super) struct ErasureArchiveFixture<'a> {
 
 impl ErasureArchiveFixture<'_> {
     pub(super) fn beside(cluster: &TestCluster) -> Self {
-        let directory = cluster.directory().join("archive");
+        Self::named(cluster, "archive")
+    }
+
+    fn named(cluster: &TestCluster, name: &str) -> Self {
+        let directory = cluster.directory().join(name);
         Self {
             url: format!("file://{}", directory.display()),
             directory,
@@ -149,8 +152,16 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
     ];
     assert_fails(&cluster.raftctl(&flags).await, "nothing was erased");
     archive.run(&cluster, &["--once"]).await;
-    let index = erase(&cluster, &["--archive", &archive.url, "--wait"]).await;
+    let index = erase(&cluster, &["--archive", &archive.url]).await;
     assert_eq!(index, last + 1);
+    // The member remembers its archive, although no archiver has called since its start.
+    cluster.kill_all().await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    assert_fails(
+        &cluster.raftctl(&["erase", "status", "--wait"]).await,
+        "--archive URL",
+    );
     archive.run(&cluster, &["--once"]).await;
     assert_fails(&archive.status(&cluster, &[]).await, "--erase-after");
     archive.assert_masked(&cluster).await;
@@ -164,8 +175,8 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
             assert_eq!(log.len() as u64, target);
             for (restored, tombstone) in log.iter().zip(&tombstones) {
                 assert_eq!(
-                    (&restored.data, &restored.headers),
-                    (&tombstone.data, &tombstone.headers)
+                    (&restored.data, &restored.headers, restored.erased),
+                    (&tombstone.data, &tombstone.headers, tombstone.erased)
                 );
                 // Tombstones in the log of a node get new hashes.
                 if with_replicator {
@@ -175,8 +186,14 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
             for directory in directories(&mut cluster, 1) {
                 assert_no_secret(&directory);
             }
+            assert_fails(
+                &cluster.raftctl(&["erase", "status", "--wait"]).await,
+                "--archive URL",
+            );
+            assert_fails(&archive.status(&cluster, &[]).await, "predecessor");
         }
-        wait_until_done(&cluster).await;
+        let without_archive = cluster.raftctl(&["erase", "status", "--gone=archive"]).await;
+        without_archive.expect(0, &["are done", "Not checked: the archive"]);
 
         let report = archive
             .restore(
@@ -205,11 +222,101 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
         "--archive",
         &archive.url,
     ];
-    cluster.raftctl(&flags).await.expect(0, &["predecessor"]);
+    assert_fails(&cluster.raftctl(&flags).await, "predecessor");
     for delay in ["--erase-after=7d", "--erase-after=0s"] {
         archive.run(&cluster, &["--once", delay]).await;
         assert_fails(&archive.status(&cluster, &[]).await, "predecessor");
     }
+}
+
+#[test_support::test]
+async fn a_recovery_to_before_an_erasure_is_not_done_until_its_repeat() {
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    let archive = ErasureArchiveFixture::beside(&cluster);
+    append_secret(&cluster).await;
+    append_other(&cluster).await;
+    archive.run(&cluster, &["--once"]).await;
+    cluster.kill_all().await;
+    let directories = directories(&mut cluster, 1);
+    for directory in &directories {
+        copy(directory, &directory.with_extension("backup"));
+    }
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    let forgotten = format!("before erasure {}", erase(&cluster, &[]).await);
+    archive.run(&cluster, &["--once", "--erase-after=0s"]).await;
+
+    cluster.kill_all().await;
+    for directory in &directories {
+        fs::remove_dir_all(directory).unwrap();
+        fs::rename(directory.with_extension("backup"), directory).unwrap();
+    }
+    let [node, replicator] = &directories;
+    let history = format!("--replicator-data-dir={}", replicator.display());
+    recover(node, &["--as-single-voter", &history, "--yes"])
+        .await
+        .expect(0, &[]);
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    assert_fails(&cluster.raftctl(&["erase", "status"]).await, "--archive URL");
+    let without_archive = cluster.raftctl(&["erase", "status", "--gone=archive"]).await;
+    without_archive.expect(0, &["no copy was checked"]);
+    let wait = ["--wait", "--timeout=1m"];
+    assert_fails(&archive.status(&cluster, &wait).await, &forgotten);
+
+    let another = cluster.raftctl(&["erase", "--index=2", "--yes"]).await;
+    another.expect(0, &["is committed"]);
+    archive.run(&cluster, &["--once"]).await;
+    assert_fails(&archive.status(&cluster, &wait).await, &forgotten);
+
+    erase(&cluster, &[]).await;
+    archive.run(&cluster, &["--once"]).await;
+    assert_fails(&archive.status(&cluster, &wait).await, "delete the objects");
+}
+
+#[test_support::test]
+async fn an_erasure_is_done_only_with_every_known_archive() {
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    let [first, second] = ["first", "second"].map(|name| ErasureArchiveFixture::named(&cluster, name));
+    append_secret(&cluster).await;
+    for archive in [&first, &second] {
+        archive.run(&cluster, &["--once"]).await;
+    }
+    erase(&cluster, &[]).await;
+    cluster.kill_all().await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    second.run(&cluster, &["--once", "--erase-after=0s"]).await;
+    let names_first = "/first: blocked";
+    assert_fails(&second.status(&cluster, &["--wait"]).await, names_first);
+    let status = printed(&second.status(&cluster, &["--output=json"]).await, 1);
+    assert_eq!(status["archives"][0]["state"], "done");
+    assert_eq!(status["archive"], status["archives"][1]);
+    let name = status["archive"]["url"].as_str().unwrap();
+    for (gone, code) in [
+        (name, 0),
+        ("archive", 0),
+        (&second.url, 1),
+        ("s3://key:hunter2@bucket", 2),
+    ] {
+        let status = second.status(&cluster, &["--gone", gone]).await;
+        assert_eq!(status.code, code, "{gone}");
+        assert!(!format!("{:?}", status.stderr).contains("hunter2"));
+    }
+
+    // Another path leads to the same archive.
+    let link = ErasureArchiveFixture::named(&cluster, "link");
+    std::os::unix::fs::symlink(&first.directory, &link.directory).unwrap();
+    let both = ["--archive", &link.url];
+    assert_fails(&second.status(&cluster, &both).await, "lacks the erasure");
+    first.run(&cluster, &["--once", "--erase-after=0s"]).await;
+    second.status(&cluster, &both).await.expect(0, &["are done"]);
+
+    // A restored cluster knows where it came from.
+    first.restore(&mut cluster, true, &[]).await;
+    let new = ErasureArchiveFixture::named(&cluster, "new");
+    new.run(&cluster, &["--once", "--erase-after=0s"]).await;
+    new.status(&cluster, &[]).await.expect(1, &[names_first]);
 }
 
 #[test_support::test]
@@ -237,6 +344,7 @@ async fn two_archivers_erase_from_a_directory_for_good() {
         "removed members",
         "old versions of objects",
         "backups",
+        "logs",
         "copies of readers",
     ];
     archive.status(&cluster, &[]).await.expect(0, &unchecked);
@@ -336,7 +444,7 @@ async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
     archive.store_secret(&cluster).await;
     let mut archivers = archive.start_two_archivers(&cluster);
 
-    erase(&cluster, &["--wait"]).await;
+    erase(&cluster, &["--wait", "--gone=archive"]).await;
     for archiver in &mut archivers {
         let explains = |line: &str| line.contains("an erasure has to overwrite objects");
         archiver.wait_for_line_after(0, "the refusal", explains).await;
@@ -352,25 +460,20 @@ async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
     archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
 }
 
+/// An archiver of version 0.3.0 has stored only the uncompressed segments of such a cluster: neither rules, nor snapshots, nor levels.
 #[test_support::test]
-async fn an_erasure_that_version_0_3_has_archived_is_obeyed_and_applied() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+async fn an_erasure_without_a_rule_in_the_archive_is_obeyed_and_applied() {
     let cluster = TestCluster::start(erasable(1)).await;
     let archive = ErasureArchiveFixture::beside(&cluster);
-    // It copies the operations, whether or not it can read a snapshot of this cluster afterwards.
-    let archive_through = async |index: u64| {
-        let arguments = archive.arguments(&cluster, &["--once"]);
-        let finished = process::run(&release.path("raftctl"), &arguments, b"").await;
-        let text = finished.text();
-        assert!(
-            text.contains(&format!("archived the operations up to {index}")),
-            "{text} {:?}",
-            finished.stderr
-        );
-    };
     append_secret(&cluster).await;
-    archive_through(append_other(&cluster).await).await;
-    archive_through(erase(&cluster, &["--wait"]).await).await;
+    append_other(&cluster).await;
+    archive.run(&cluster, &["--once"]).await;
+    erase(&cluster, &["--wait", "--gone=archive"]).await;
+    archive.run(&cluster, &["--once"]).await;
+    let id = cluster.status(1).await.unwrap().cluster_id;
+    for objects in ["erasures", "snapshots", "feature-level"] {
+        fs::remove_dir_all(archive.directory.join(format!("{id:016x}/{objects}"))).unwrap();
+    }
     wait_until_stored(&archive.directory, HEADER, "/log/").await;
     assert_fails(
         &archive.status(&cluster, &[]).await,
@@ -388,7 +491,7 @@ async fn a_periodic_erasure_continues_after_the_last_unless_one_was_undone() {
     let mut cluster = TestCluster::start(erasable(1)).await;
     let archive = ErasureArchiveFixture::beside(&cluster);
     let first_erased = async |cluster: &TestCluster| {
-        erase(cluster, &["--before=2999-01-01T00:00:00Z"]).await;
+        erase(cluster, &["--before=2999-01-01T00:00:00Z", "--force"]).await;
         let erasure = history(cluster, 1).await.pop().unwrap();
         serde_json::from_slice::<Value>(&erasure.data).unwrap()["from"].clone()
     };

@@ -3,7 +3,7 @@
 use std::fs;
 
 use processes::cluster::TestCluster;
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::{ReleasedBinaries, install_current};
 use processes::secrets::files_with;
 use serde_json::json;
 
@@ -32,7 +32,6 @@ async fn seal_secret(cluster: &mut TestCluster) -> (std::path::PathBuf, Vec<u8>)
 #[test_support::test]
 async fn rot_is_reported_until_a_backup_is_put_back_and_erased_again() {
     let mut cluster = TestCluster::start(erasable(1)).await;
-    cluster.wait_for_level(1, 6).await;
     let (file, backup) = seal_secret(&mut cluster).await;
     let directory = cluster.replicator(1).directory().to_owned();
     append_secret(&cluster).await;
@@ -87,23 +86,22 @@ async fn rot_is_reported_until_a_backup_is_put_back_and_erased_again() {
 }
 
 #[test_support::test]
-async fn a_chunk_that_version_0_4_has_replaced_after_a_rollback_is_erased_again() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
-    let mut cluster = release.start_upgraded(erasable(1)).await;
+async fn a_chunk_that_the_last_release_has_replaced_after_a_rollback_is_erased_again() {
+    let release = ReleasedBinaries::unpack();
+    let options = erasable(1)
+        .with_retain_all()
+        .with_replicator_flags(&["--executor=none"]);
+    let mut cluster = release.start_upgraded(options).await;
     let (file, backup) = seal_secret(&mut cluster).await;
-    cluster.replicator(1).terminate().await;
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
-    cluster.start_all();
-    cluster.wait_until_ready().await;
+    release.roll_back_at_once(&mut cluster).await;
     erase(&cluster, &[]).await;
     wait_until_done(&cluster).await;
     let erased = history(&cluster, 1).await;
 
     cluster.replicator(1).terminate().await;
+    cluster.node(1).terminate().await;
     fs::write(&file, backup).unwrap();
-    cluster.replicator(1).install("raft-replicator");
+    install_current(&mut cluster, 1);
     cluster.start_all();
     cluster.wait_until_ready().await;
     assert_eq!(history(&cluster, 1).await, erased);

@@ -31,14 +31,11 @@ const ERROR: &str = "cannot parse hush-hush-data";
 
 /// A cluster that can erase. Its leader stays the same on a busy host.
 fn erasable(members: u32) -> TestClusterConfig {
-    let mut options = match members {
+    let options = match members {
         1 => TestClusterConfig::quick(),
         _ => TestClusterConfig::with_timings("3s..4s", "100ms"),
     };
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    options
-        .of(members)
-        .with_node_flags(&["--retain-all", "--allow-erasure"])
+    options.of(members).with_node_flags(&["--allow-erasure"])
 }
 
 fn secret_request(idempotency_key: &str) -> AppendRequest {

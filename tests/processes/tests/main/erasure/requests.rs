@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use processes::certificates::TestCertificates;
-use processes::cluster::TestCluster;
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::released::{ReleasedBinaries, upgrade_at_once};
 use serde_json::json;
 
 use super::{
@@ -27,14 +27,15 @@ async fn wait_until_history_is_kept(cluster: &TestCluster, leader: u32) {
 
 #[test_support::test]
 async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
-    for (missing, advice) in [
-        ("--allow-erasure", "--allow-erasure"),
-        ("--retain-all", "--retain-all"),
-        ("--executor=none", "--executor none"),
+    let program = ["--executor=exec", r#"--exec-command=["true"]"#];
+    for (options, advice) in [
+        (TestClusterConfig::quick().of(1), "--allow-erasure"),
+        (erasable(1).with_cap(), "node 1 has a cap"),
+        (
+            erasable(1).with_replicator_flags(&program),
+            "may keep data outside the log",
+        ),
     ] {
-        let mut options = erasable(1);
-        options.node_flags.retain(|flag| flag != missing);
-        options.replicator_flags.retain(|flag| flag != missing);
         let cluster = TestCluster::start(options).await;
         append_secret(&cluster).await;
         let before = history(&cluster, 1).await;
@@ -45,7 +46,7 @@ async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
             .request(ERASE, &[], body)
             .await;
         response.problem(409, "NOT_APPLICABLE");
-        assert_eq!(history(&cluster, 1).await, before, "{missing}");
+        assert_eq!(history(&cluster, 1).await, before, "{advice}");
     }
 }
 
@@ -63,6 +64,10 @@ async fn bad_selections_erase_nothing() {
         json!({"subjects": [SUBJECT, ""], "through": 1}),
         json!({"subjects": [SUBJECT, "$erase"], "through": 1}),
         json!({"prefixes": ["$"], "through": 1}),
+        json!({"prefixes": [SUBJECT], "through": 1}),
+        json!({"subjects": ["customers/"], "through": 1}),
+        json!({"subjects": [SUBJECT], "prefixes": ["customers/*"], "through": 1}),
+        json!({"subjects": [SUBJECT], "before": "2999-01-01T00:00:00Z", "through": 1}),
         json!({"indexes": [1, 2], "through": 1}),
         json!({"subjects": [SUBJECT]}),
         json!({"subjects": [SUBJECT], "through": 0}),
@@ -79,12 +84,32 @@ async fn bad_selections_erase_nothing() {
         ("--prefix=", "prefix"),
         ("--subject=$erase", "$"),
         ("--index=0", "--index"),
+        ("--prefix=customers/7", "\"customers/7/\""),
+        ("--before=6m", "6min"),
     ] {
         cluster
             .raftctl(&["erase", "--yes", flag])
             .await
             .expect(2, &[words]);
     }
+    for (flags, code, words) in [
+        (["--prefix=customers/", "--before=0"], 2, "age is zero"),
+        (["--prefix=customers/", "--before=0d"], 2, "age is zero"),
+        (["--subject=customers/", "--wait"], 3, "begin with \"customers/\""),
+        (["--prefix=customers/*", "--wait"], 3, "begin with \"customers/\""),
+        (["--subject=*", "--wait"], 3, "no wildcards"),
+    ] {
+        let refused = cluster.raftctl(&[["erase", "--yes"], flags].concat()).await;
+        refused.expect(code, &[words, "--force"]);
+    }
+    let forced = [
+        "erase",
+        "--prefix=customers/",
+        "--before=0",
+        "--force",
+        "--dry-run",
+    ];
+    cluster.raftctl(&forced).await.expect(0, &["matches 1 operation"]);
     http.get("/v1/erasures/1").await.problem(404, "OUT_OF_RANGE");
     cluster
         .raftctl(&["erase", "status"])
@@ -100,7 +125,9 @@ async fn erase_counts_first_and_erases_only_what_is_selected() {
     append_other(&cluster).await;
     park(&cluster, "mail", SUBJECT, "no address").await;
     for flags in [
-        ["--subject", "customers/"],
+        ["--subject", "customers"],
+        ["--subject", "nobody/"],
+        ["--subject=customers/", "--force"],
         ["--prefix=customers/", "--before=30d"],
     ] {
         let unmatched = cluster.raftctl(&[["erase", "--yes"], flags].concat()).await;
@@ -227,32 +254,10 @@ async fn assert_rejected(cluster: &TestCluster, words: &str) {
 }
 
 #[test_support::test]
-async fn an_upgraded_cluster_erases_its_old_data_once_the_level_is_raised() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    let mut options = erasable(1);
-    options.node_flags.retain(|flag| flag != "--allow-erasure");
-    let placeholder = "--feature-level-delay=1h";
-    let mut cluster = TestCluster::prepare(options.with_node_flags(&[placeholder])).await;
-    cluster.node(1).install_from(&release.path("raft-node"));
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
-    cluster.start_all();
-    cluster.wait_until_ready().await;
+async fn an_upgraded_cluster_erases_its_data_of_level_4() {
+    let mut cluster = ReleasedBinaries::unpack().start_at_level_4(erasable(1)).await;
     append_secret(&cluster).await;
-    assert_rejected(&cluster, "upgrade the cluster").await;
-
-    cluster.kill_all().await;
-    cluster.node(1).install("raft-node");
-    cluster
-        .node(1)
-        .change_arguments(|flag| flag.replace(placeholder, "--allow-erasure"));
-    cluster.replicator(1).install("raft-replicator");
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-    assert_rejected(&cluster, "erasure needs feature level 5").await;
-
-    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
+    upgrade_at_once(&mut cluster).await;
     erase(&cluster, &["--wait"]).await;
     let tombstone = TestHttpClient::at(cluster.address(1))
         .get("/v1/operations/1")
@@ -269,7 +274,7 @@ async fn a_history_that_begins_later_is_counted_from_there() {
     append_secret(&cluster).await;
     let backup = cluster.directory().join("backup").display().to_string();
     cluster
-        .raftctl(&["snapshot", "save", &backup])
+        .raftctl(&["snapshot", "save", "--state-only", &backup])
         .await
         .expect(0, &[]);
     cluster.kill_all().await;

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use processes::binaries;
 use processes::process::{self, FinishedProcess};
 use processes::wait::eventually;
 use serde_json::Value;
@@ -24,7 +23,7 @@ async fn run(log: &ExpiredJobsFixture, raftctl: &Path, line: &str) -> FinishedPr
     .await
 }
 
-async fn check_any_version(log: &ExpiredJobsFixture, raftctl: &Path) {
+async fn check_what_is_kept(log: &ExpiredJobsFixture, raftctl: &Path) {
     let token = &log.inside.resume_token;
     let inside = log.inside.index;
     for (line, code, words) in [
@@ -78,17 +77,8 @@ async fn check_any_version(log: &ExpiredJobsFixture, raftctl: &Path) {
     }
 }
 
-pub(super) async fn check_released(log: &ExpiredJobsFixture, raftctl: &Path) {
-    check_any_version(log, raftctl).await;
-    let replay = run(log, raftctl, "watch --timeout=2s").await;
-    assert_eq!(replay.expect(1, &["expired"]).text(), "");
-    let again = run(log, raftctl, "submit --subject=jobs/a --unchanged-since=0 again").await;
-    again.expect(0, &[]);
-}
-
-pub(super) async fn check_current(log: &ExpiredJobsFixture) {
-    let raftctl = binaries::path("raftctl");
-    check_any_version(log, raftctl).await;
+pub(super) async fn check(log: &ExpiredJobsFixture, raftctl: &Path) {
+    check_what_is_kept(log, raftctl).await;
     let run = async |line: &str| run(log, raftctl, line).await;
     let note = format!("skipping expired operations through index {}", log.cutoff);
     run("watch")
@@ -138,8 +128,20 @@ pub(super) async fn check_current(log: &ExpiredJobsFixture) {
         .await
         .expect(0, &["jobs/=1s", "Consumer worker", "jobs/held"]);
     let lines = b"{\"data\":\"plain\"}\n{\"subject\":\"jobs/c\",\"data\":\"new\"}\n";
+    let refused = log.cluster.raftctl_with(&["import", "-"], lines).await;
+    refused.expect(
+        1,
+        &["line 2 may have been imported before", "nothing was appended"],
+    );
+    let now = humantime::format_rfc3339_micros(std::time::SystemTime::now());
+    let recent = format!(r#"{{"subject":"jobs/c","data":"recent","time":"{now}"}}"#);
+    let imported = log
+        .cluster
+        .raftctl_with(&["import", "-"], recent.as_bytes())
+        .await;
+    imported.expect(0, &["1 operation imported"]);
     log.cluster
-        .raftctl_with(&["import", "-"], lines)
+        .raftctl_with(&["import", "-", "--allow-repeats"], lines)
         .await
         .expect(0, &[]);
     run("submit --subject=jobs/a --unchanged-since=0 again")

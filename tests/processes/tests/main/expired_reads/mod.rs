@@ -7,9 +7,10 @@ mod sdks;
 
 use processes::address::ServiceAddress;
 use processes::api;
+use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::drivers::BuiltSdkTestDriver;
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::ReleasedBinaries;
 use processes::wait::eventually;
 use raftlog_proto::v1::{LoggedOperation, WatchRequest, WatchResponse};
 use raftlog_proto::{OPERATION_BYTES_MAX, error::reason_of, reason};
@@ -44,7 +45,7 @@ enum ExpiredJobStorage {
 impl ExpiredJobsFixture {
     async fn start(storage: ExpiredJobStorage) -> Self {
         let cluster =
-            start_event_store(&["--expire=metrics/=1s", "--allow-erasure", "--cors-origin", ORIGIN]).await;
+            start_with_expiry(&["--expire=metrics/=1s", "--allow-erasure", "--cors-origin", ORIGIN]).await;
         let http = TestHttpClient::at(cluster.address(1));
         http.events("subject=$expire", None).await.operation().await;
         let settings = json!({"start": "first", "order": "log", "prefixes": ["jobs/"]});
@@ -109,14 +110,9 @@ impl ExpiredJobsFixture {
     }
 }
 
-async fn start_event_store(node_flags: &[&str]) -> TestCluster {
-    let flags = [
-        &["--retain-all", "--expire=jobs/=1s", "--expire-grace=0s"][..],
-        node_flags,
-    ]
-    .concat();
-    let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+async fn start_with_expiry(node_flags: &[&str]) -> TestCluster {
+    let flags = [&["--expire=jobs/=1s", "--expire-grace=0s"][..], node_flags].concat();
+    let options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
     TestCluster::start(options).await
 }
 
@@ -149,12 +145,12 @@ async fn readers_get_the_same_from_a_hole() {
     log.wait_for_hole().await;
     Box::pin(grpc::check(&log)).await;
     Box::pin(http::check(&log)).await;
-    Box::pin(commands::check_current(&log)).await;
+    Box::pin(commands::check(&log, binaries::path("raftctl"))).await;
 }
 
 #[test_support::test]
 async fn only_a_watch_of_expiring_subjects_needs_a_leader() {
-    let mut cluster = start_event_store(&[]).await;
+    let mut cluster = start_with_expiry(&[]).await;
     let http = TestHttpClient::at(cluster.address(1));
     wait_until_expired(&http, http.append("jobs/a", "gone").await).await;
     for _ in 0..BACKLOG_OPERATIONS {
@@ -195,10 +191,17 @@ async fn count_until_contact_is_lost(mut watch: Streaming<WatchResponse>) -> usi
 }
 
 #[test_support::test]
+async fn the_released_raftctl_misses_nothing_that_is_kept() {
+    let released = ReleasedBinaries::unpack();
+    let log = ExpiredJobsFixture::start(ExpiredJobStorage::Chunk).await;
+    log.wait_for_hole().await;
+    Box::pin(commands::check(&log, &released.path("raftctl"))).await;
+}
+
+#[test_support::test]
 async fn current_and_released_clients_miss_nothing_that_is_kept() {
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
     let sources = tempfile::tempdir().unwrap();
-    let mut drivers = BuiltSdkTestDriver::of_release(ReleasedVersion::V0_4, sources.path());
+    let mut drivers = BuiltSdkTestDriver::of_last_release(sources.path());
     drivers.extend(BuiltSdkTestDriver::of_all_sdks());
     let log = ExpiredJobsFixture::start(ExpiredJobStorage::Chunk).await;
     log.wait_for_hole().await;
@@ -206,7 +209,6 @@ async fn current_and_released_clients_miss_nothing_that_is_kept() {
         eprintln!("{driver:?}");
         Box::pin(sdks::check(&log, &driver.start(&[log.address()]), number)).await;
     }
-    Box::pin(commands::check_released(&log, &released.path("raftctl"))).await;
 }
 
 #[test_support::test(Java)]

@@ -1,4 +1,4 @@
-//! The calls that the SDKs of all versions have. `sdk_scenarios` tests the fields and errors that are specific to expiry.
+//! The ordinary calls of the SDKs. `sdk_scenarios` tests the fields and errors that are specific to expiry.
 
 use processes::drivers::SdkTestDriver;
 use processes::wait::WAIT_TIMEOUT;

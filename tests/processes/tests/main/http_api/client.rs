@@ -95,7 +95,7 @@ impl TestHttpClient {
         let host = given.map_or_else(|| self.at.to_string(), |(_, host)| (*host).to_owned());
         let others = headers.iter().filter(|(name, _)| *name != "host");
         let request = others.fold(Request::builder(), |request, (name, value)| {
-            request.header(*name, *value)
+            request.header(*name, value.as_bytes())
         });
         let request = request.method(method);
         let body = Full::new(body.into());

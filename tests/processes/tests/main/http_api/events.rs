@@ -55,12 +55,13 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
         there.events("subject=a&last=2", None).await.operation().await.1,
         1
     );
-    for parameters in ["last=0", "subject=none"] {
-        assert_eq!(
-            there.events(parameters, None).await.message().await,
-            position(&ids[3])
-        );
-    }
+    assert_eq!(
+        there.events("last=0", None).await.message().await,
+        position(&ids[3])
+    );
+    let filtered = there.events("subject=none", None).await.message().await;
+    let id = filtered.lines().next().unwrap().strip_prefix("id: ").unwrap();
+    assert!(id.starts_with(&ids[3]) && filtered == position(id), "{filtered}");
     assert_eq!(there.events("to=3", Some(&ids[3])).await.status, 204);
     // Operation 2 does not match, and a browser that reconnects is told to stop all the same.
     let mut bounded = there.events("subject=a&to=2", None).await;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::{ReleasedBinaries, upgrade_at_once};
 use processes::wait::eventually;
 use raftlog_client::{Append, NewOperation};
 use serde_json::{Value, json};
@@ -186,30 +186,15 @@ async fn file_with(directory: &Path, index: u64) {
 }
 
 #[test_support::test]
-async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
-    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
-    cluster.node(1).install_from(&release.path("raft-node"));
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
+async fn the_last_release_shares_the_index_of_subjects() {
+    let release = ReleasedBinaries::unpack();
+    let mut cluster = release.start(TestClusterConfig::quick().of(1)).await;
     let http = TestHttpClient::at(cluster.address(1));
     let directory = cluster.replicator(1).directory().to_owned();
-    cluster.start_all();
-    cluster.wait_until_ready().await;
     fill(&cluster, "old").await;
     file_with(&directory, 8).await;
 
-    // The old node drops the field on its way to the new replicator.
-    cluster.replicator(1).terminate().await;
-    cluster.replicator(1).install("raft-replicator");
-    cluster.start_all();
-    cluster.wait_until_ready().await;
-    let node = cluster.address(1).to_string();
-    let future = "2999-01-01T00:00:00Z";
-    let watch = ["watch", "--replicators", &node, "--since", future];
-    let rejected = processes::process::run(binaries::path("raftctl"), &watch, b"").await;
-    assert_eq!(rejected.expect(1, &["cannot read from a time"]).text(), "");
+    upgrade_at_once(&mut cluster).await;
     fill(&cluster, "new").await;
     file_with(&directory, 24_008).await;
     for (prefix, index) in [("old", 1), ("new", 24_001)] {
@@ -225,14 +210,7 @@ async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
         );
     }
 
-    cluster.node(1).terminate().await;
-    cluster.replicator(1).terminate().await;
-    cluster.node(1).install("raft-node");
-    cluster
-        .replicator(1)
-        .install_from(&release.path("raft-replicator"));
-    cluster.start_all();
-    cluster.wait_until_ready().await;
+    release.roll_back_at_once(&mut cluster).await;
     let read = http.get(&format!("/v1/operations?subject=new/{:0240}", 7)).await;
     assert_eq!(indexes(&read.lines()), [24_008]);
     let metrics = processes::http::get(cluster.replicator_http_port(1), "/metrics")
@@ -243,12 +221,4 @@ async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
         "{}",
         metrics.body
     );
-    for path in [
-        "subjects",
-        "operations?since=TIME",
-        "operations?since=TIME&follow=true",
-    ] {
-        let response = http.get(&format!("/v1/{}", path.replace("TIME", future))).await;
-        response.problem(503, "FEATURE_UNAVAILABLE");
-    }
 }

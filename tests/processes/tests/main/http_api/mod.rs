@@ -355,41 +355,14 @@ async fn committed_operation_that_is_not_executed_is_accepted() {
 }
 
 #[test_support::test]
-async fn below_level_3_only_plain_operations_are_appended() {
+async fn a_new_cluster_appends_events_before_its_replicator_starts() {
     let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
-    // Without its replicator, the cluster is founded at level 1.
     cluster.node(1).start();
-    cluster.leader().await;
+    cluster.wait_for_level(1, 7).await;
     let http = TestHttpClient::at(cluster.address(1));
-    let plain = eventually("the founding to end", async || {
-        let response = http.request("POST /v1/operations", &[], "plain").await;
-        if response.status == 503 {
-            Err(format!("{response:?}"))
-        } else {
-            Ok(response)
-        }
-    });
-    assert_eq!(plain.await.json(200), json!({"index": 1, "time": null}));
-    let keyed: HeaderPairs<'_> = &[("idempotency-key", "k")];
-    for (path, headers) in [
-        ("?subject=a", &[][..]),
-        ("", keyed),
-        ("", &[("raftlog-header-a", "b")]),
-    ] {
-        let rejected = http
-            .request(&format!("POST /v1/operations{path}"), headers, "x")
-            .await;
-        assert_eq!(rejected.problem(503, "FEATURE_UNAVAILABLE")["appended"], "no");
-    }
-    // Every worker retries after this reason, so it can start together with its cluster.
-    let consumer = crate::consumers::ConsumerHttpClient::at(&cluster, 1, "early");
-    for settings in [
-        json!({"start": "first"}),
-        json!({"start": "first", "delay": "1s"}),
-    ] {
-        let problem = consumer.request("PUT", settings).await.problem(503, "NO_LEADER");
-        assert!(problem.to_string().contains("replicator of Node 1"), "{problem}");
-    }
+    let headers: HeaderPairs<'_> = &[("idempotency-key", "k"), ("raftlog-header-a", "b")];
+    let appended = http.request("POST /v1/operations?subject=a", headers, "x").await;
+    let appended = appended.json(200);
     let late = http
         .request("POST /v1/operations?wait=executed&timeout=1s", &[], "late")
         .await;
@@ -397,8 +370,6 @@ async fn below_level_3_only_plain_operations_are_appended() {
     cluster.start_all();
     cluster.wait_until_executed(2).await;
     let operations = http.get("/v1/operations").await.lines();
-    assert_eq!(
-        (indexes(&operations), &operations[0]["time"]),
-        (vec![1, 2], &Value::Null)
-    );
+    assert_eq!(indexes(&operations), [1, 2]);
+    assert!(appended["time"].is_string() && operations[0]["time"] == appended["time"]);
 }

@@ -58,9 +58,19 @@ async fn limits_and_postponements_are_set_and_explained() {
     // With one attempt, a nack would park these queues.
     assert!(consumer.end(&second, json!({"action": "release"})).await);
     let endpoint = MockHttpDeliveryEndpoint::start(|_| std::future::ready((429, "300", String::new()))).await;
-    let mut process = deliver(&cluster, &format!("c --http-url http://{}/", endpoint.address));
+    let flags = "c --max-rate 1000/s --restore-settings";
+    let mut process = deliver(
+        &cluster,
+        &format!("{flags} --http-url http://{}/", endpoint.address),
+    );
     consumer
         .wait_for(json!({"postponed": 3, "failing": 0, "parked": 0, "max_leases": 1}))
+        .await;
+    run("consumer add c --max-leases 2 --max-rate 0/s")
+        .await
+        .expect(0, &[]);
+    consumer
+        .wait_for(json!({"max_rate": "1000/s", "max_leases": 2}))
         .await;
     stop(&mut process).await;
 }

@@ -108,12 +108,6 @@ async fn final_rejections(stage: &SdkScenarioFixture) {
             assert_has(&stage.call(append("a")).await, &json!({"appended": appended}));
         }
     }
-    stage.begin("a node of version 0.1.0").appends.always =
-        Some(MockAppendFault::Fail(Status::unimplemented("")));
-    assert_has(
-        &stage.call(append("a")).await,
-        &json!({"error": "FEATURE_UNAVAILABLE", "appended": "no"}),
-    );
 
     stage
         .begin("a forgotten sequence")

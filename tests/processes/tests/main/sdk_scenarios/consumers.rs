@@ -116,7 +116,7 @@ async fn failures(stage: &SdkConsumerWorkerFixture) {
     assert_warned(&stage.stop("failing", running).await, "fail at once");
 }
 
-async fn stop_releases(stage: &SdkConsumerWorkerFixture) {
+pub(super) async fn stop_releases(stage: &SdkConsumerWorkerFixture) {
     let (first, _) = stage.append("stop", "aaa").await;
     // The second slot has a pull that waits, and gets the queue that is released.
     let running = stage.start("stop", "stop", 2, LONG_LEASE);

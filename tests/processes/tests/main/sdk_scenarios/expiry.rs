@@ -3,7 +3,7 @@
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::drivers::{BuiltSdkTestDriver, SdkTestDriver};
 use processes::wait::{WAIT_TIMEOUT, eventually};
-use raftlog_client::{Append, NewOperation, Options, Selection};
+use raftlog_client::{Append, Client, NewOperation, Options, Selection};
 use raftlog_proto::reason;
 use serde_json::{Value, json};
 
@@ -14,39 +14,58 @@ use super::{assert_has, schedules};
 const EARLY_OPERATIONS: usize = 1_010;
 
 pub(super) async fn run_scenarios(drivers: Vec<BuiltSdkTestDriver>) {
-    let flags = ["--retain-all", "--expire=gone/=1s", "--expire-grace=0s"];
-    let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    let cluster = TestCluster::start(options).await;
-    let client = cluster.client(Options {
-        timeout: WAIT_TIMEOUT,
-        ..Options::default()
-    });
-    let subjects = std::iter::repeat_n("kept/a", EARLY_OPERATIONS).chain(["gone/a", "kept/a"]);
-    let append = Append::new(subjects.map(|subject| NewOperation::new("x").subject(subject)));
-    let first = client.append(append).await.unwrap().first_index;
-    let gone = first + EARLY_OPERATIONS as u64;
-    eventually("the operation to expire", async || {
-        match client
-            .log()
-            .read_selected(Selection::new().prefix("gone/"))
-            .collect()
-            .await
-        {
-            Ok(history) if history.operations.is_empty() => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })
-    .await;
-    let kept: Vec<u64> = (first..gone).chain([gone + 1]).collect();
+    let cluster = TestCluster::start(with_expiry()).await;
+    let log = ExpiredOperationFixture::fill(&cluster).await;
     for (number, built) in drivers.into_iter().enumerate() {
         println!("{built:?}");
         let driver = built.start(&[cluster.address(1).to_string()]);
-        from_the_beginning(&driver, &kept, gone).await;
-        from_an_index(&driver, gone).await;
-        // Schedules need an event store too, so they share this cluster.
-        let prefix = format!("later/{number}/");
-        Box::pin(schedules::run_scenarios(&driver, &client, &prefix)).await;
+        Box::pin(log.check(&driver, &format!("later/{number}/"))).await;
+    }
+}
+
+pub(super) fn with_expiry() -> TestClusterConfig {
+    let flags = ["--expire=gone/=1s", "--expire-grace=0s"];
+    TestClusterConfig::quick().of(1).with_node_flags(&flags)
+}
+
+/// The log of a cluster [`with_expiry`], with one expired operation between kept ones.
+pub(super) struct ExpiredOperationFixture {
+    client: Client,
+    kept: Vec<u64>,
+    gone: u64,
+}
+
+impl ExpiredOperationFixture {
+    pub(super) async fn fill(cluster: &TestCluster) -> Self {
+        let client = cluster.client(Options {
+            timeout: WAIT_TIMEOUT,
+            ..Options::default()
+        });
+        let subjects = std::iter::repeat_n("kept/a", EARLY_OPERATIONS).chain(["gone/a", "kept/a"]);
+        let append = Append::new(subjects.map(|subject| NewOperation::new("x").subject(subject)));
+        let first = client.append(append).await.unwrap().first_index;
+        let gone = first + EARLY_OPERATIONS as u64;
+        eventually("the operation to expire", async || {
+            match client
+                .log()
+                .read_selected(Selection::new().prefix("gone/"))
+                .collect()
+                .await
+            {
+                Ok(history) if history.operations.is_empty() => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+        let kept = (first..gone).chain([gone + 1]).collect();
+        Self { client, kept, gone }
+    }
+
+    /// The scenarios of schedules share this cluster. No subject may begin with `schedule_prefix` yet.
+    pub(super) async fn check(&self, driver: &SdkTestDriver, schedule_prefix: &str) {
+        from_the_beginning(driver, &self.kept, self.gone).await;
+        from_an_index(driver, self.gone).await;
+        Box::pin(schedules::run_scenarios(driver, &self.client, schedule_prefix)).await;
     }
 }
 
@@ -94,13 +113,5 @@ async fn from_an_index(driver: &SdkTestDriver, gone: u64) {
             assert_has(&response, &json!({"expired_through": gone}));
             assert_eq!(indexes(&call(driver, "watch", lenient).await), [from, gone + 1]);
         }
-    }
-}
-
-/// Nothing expires in version 0.4.0, so the option must not make a call fail.
-pub(super) async fn run_with_release(driver: &SdkTestDriver) {
-    for name in ["read", "watch"] {
-        let response = call(driver, name, json!({"skip_expired": true, "count": 1})).await;
-        assert_eq!(indexes(&response)[0], 1);
     }
 }

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::cluster::TestCluster;
 use processes::drivers::BuiltSdkTestDriver;
-use processes::released::ReleasedBinaries;
 use processes::wait::{eventually, holds_for};
 use raftlog_client::consumer::{ConsumerSettings, DeclareConsumerRequest, QueueState};
 use serde_json::json;
 
-use super::workers::{LONG_LEASE, SHORT_LEASE, SdkConsumerWorkerFixture, assert_warned};
+use super::workers::{SHORT_LEASE, SdkConsumerWorkerFixture, assert_warned};
 use super::{batches, jobs, links, steering};
 
 /// Also runs the scenarios of [`links`], [`steering`], [`jobs`] and [`batches`].
@@ -24,42 +23,15 @@ pub(super) async fn run_scenarios(built: BuiltSdkTestDriver) {
     tokio::join!(
         Box::pin(drain(stage.only("drain"))),
         Box::pin(hung_handler(stage.only("hung"))),
+        Box::pin(cancelled_handlers(stage.only("late"))),
     );
     tokio::join!(
         Box::pin(steering::run_scenarios(&stage)),
         Box::pin(jobs::run_scenarios(&stage)),
         Box::pin(batches::run_scenarios(&stage)),
+        Box::pin(batches::progress_belongs_to_its_filter(&stage)),
         Box::pin(links::run_on_cluster(&stage, &cluster)),
     );
-}
-
-pub(super) async fn start_release(released: &ReleasedBinaries) -> TestCluster {
-    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
-    cluster.node(1).install_from(&released.path("raft-node"));
-    let replicator = released.path("raft-replicator");
-    cluster.replicator(1).install_from(&replicator);
-    cluster.start_all();
-    let client = cluster.client(raftlog_client::Options::default());
-    eventually("the feature level of consumers", async || {
-        let listed = client.list_consumers().await;
-        listed.map(drop).map_err(|error| error.to_string())
-    })
-    .await;
-    cluster
-}
-
-pub(super) async fn run_with_release(built: BuiltSdkTestDriver, released: &ReleasedBinaries) {
-    let cluster = start_release(released).await;
-    let stage = SdkConsumerWorkerFixture::new(built, &cluster);
-    let (first, _) = stage.append("old", "a").await;
-    let rejected = stage.start_with("old", "limited", &json!({"attempt_timeout_ms": 60_000}));
-    let rejected = rejected.await.unwrap();
-    assert!(rejected["error"].is_string(), "{rejected}");
-    let running = stage.start("old", "old", 2, LONG_LEASE);
-    stage.finish(&stage.expect(first, 1).await, "ack").await;
-    stage.wait_until_done("old").await;
-    stage.stop("old", running).await;
-    Box::pin(steering::run_with_release(&stage)).await;
 }
 
 async fn rolling_deployment(stage: &SdkConsumerWorkerFixture, cluster: &mut TestCluster) {
@@ -139,9 +111,56 @@ async fn drain(stage: SdkConsumerWorkerFixture) {
 
     let running = stage.start_with("drain", "hasty", &json!({"drain_ms": 200}));
     let delivery = stage.delivery().await;
-    stage.stop("hasty", running).await;
+    assert_warned(&stage.stop("hasty", running).await, "the stop cancels handlers");
     stage.cancelled(&delivery).await;
     assert_eq!(stage.pending("drain").await, 2);
+}
+
+/// A handler that ends after its cancellation has succeeded only if it says so. By default, a stop does not cancel it at once.
+async fn cancelled_handlers(stage: SdkConsumerWorkerFixture) {
+    let (first, _) = stage.append("late", "ab").await;
+    let running = stage.start_with("late", "stubborn", &json!({"concurrency": 3, "stubborn": true}));
+    let deliveries = [stage.delivery().await, stage.delivery().await];
+    stop_and_keep_leases(&stage, "stubborn").await;
+    for delivery in &deliveries {
+        let outcome = if delivery["index"] == first { "ack" } else { "done" };
+        stage.finish(delivery, outcome).await;
+    }
+    stage.stop("stubborn", running).await;
+    assert_eq!(stage.pending("late").await, 1);
+
+    let running = stage.start_with(
+        "late",
+        "default",
+        &json!({"concurrency": 2, "default_drain": true}),
+    );
+    let again = stage.expect(first, 1).await;
+    stop_and_keep_leases(&stage, "default").await;
+    stage.finish(&again, "ack").await;
+    stage.stop("default", running).await;
+    assert_eq!(stage.pending("late").await, 0);
+
+    let (marked, _) = stage.append_data("late", "c", "marked").await;
+    let running = stage.start_with("late", "obedient", &json!({}));
+    stage.expect(marked, 1).await;
+    stage.stop("obedient", running).await;
+    assert_eq!(stage.pending("late").await, 0);
+}
+
+/// Returns when a worker without a drain has long cancelled its handlers.
+async fn stop_and_keep_leases(stage: &SdkConsumerWorkerFixture, worker: &str) {
+    stage.wait_for_pulls("late", 1).await;
+    stage.call(json!({"call": "stop", "worker": worker})).await;
+    stage.wait_for_pulls("late", 0).await;
+    holds_for(Duration::from_secs(1), "the leases", async || {
+        let queues = stage.queues("late").await;
+        if !queues.is_empty() && queues.iter().all(|it| it.state() == QueueState::Leased) {
+            Ok(())
+        } else {
+            Err(format!("{queues:?}"))
+        }
+    })
+    .await;
 }
 
 async fn hung_handler(stage: SdkConsumerWorkerFixture) {
@@ -158,7 +177,8 @@ async fn hung_handler(stage: SdkConsumerWorkerFixture) {
     .await;
     // On a busy host, the next attempt might time out too.
     remove_attempt_timeout(&stage).await;
-    stage.finish(&hung, "fail").await;
+    // The handler is cancelled, so its return is no success.
+    stage.finish(&hung, "ack").await;
     // This worker is excluded from the queue until it has reported an outcome for the lost token.
     stage.finish(&stage.delivery_of(first).await, "ack").await;
     stage.wait_until_done("hung").await;

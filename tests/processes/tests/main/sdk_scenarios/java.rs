@@ -1,10 +1,9 @@
 //! The scenarios with the jar of the Java SDK.
 
 use processes::drivers::BuiltSdkTestDriver;
-use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{binaries, java, typescript};
 
-use super::{consumers, expiry, handlers, run_with_version_0_4, traces};
+use super::{consumers, expiry, handlers, releases, traces};
 
 #[test_support::test(Java)]
 #[ignore = "needs Maven"]
@@ -53,15 +52,19 @@ async fn workers_cope_with_deployments_handlers_and_links_on_virtual_threads() {
 
 #[test_support::test(Java)]
 #[ignore = "needs Maven"]
-async fn workers_work_with_version_0_3() {
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    handlers::run_with_release(BuiltSdkTestDriver::java(), &released).await;
+async fn the_sdk_works_with_servers_of_the_last_release() {
+    Box::pin(releases::run_with_released_servers(vec![
+        BuiltSdkTestDriver::java(),
+    ]))
+    .await;
 }
 
 #[test_support::test(Java)]
 #[ignore = "needs Maven"]
-async fn the_sdk_says_what_version_0_4_lacks() {
-    Box::pin(run_with_version_0_4(vec![BuiltSdkTestDriver::java()])).await;
+async fn the_sdk_of_the_last_release_works_with_these_servers() {
+    let sources = tempfile::tempdir().unwrap();
+    let driver = BuiltSdkTestDriver::java_of_last_release(sources.path());
+    Box::pin(releases::run_with_current_servers(vec![driver])).await;
 }
 
 #[test_support::test(Java)]

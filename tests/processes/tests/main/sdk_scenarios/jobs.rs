@@ -4,33 +4,14 @@ use std::time::Duration;
 
 use processes::wait::eventually;
 use raftlog_client::consumer::{ConsumerLimit, QueueState};
-use raftlog_proto::reason;
 use serde_json::{Value, json};
 
 use super::assert_has;
 use super::workers::SdkConsumerWorkerFixture;
 
-const CANNOT_POSTPONE: &str = "cannot postpone";
-
 pub(super) async fn run_scenarios(stage: &SdkConsumerWorkerFixture) {
     postponements(&stage.only("postpone")).await;
     limits(&stage.only("limits")).await;
-}
-
-/// Version 0.4.0 ignores limits, and takes a postponement as a failure.
-pub(super) async fn run_with_release(stage: &SdkConsumerWorkerFixture, consumer: &str) {
-    let (first, _) = stage.append(consumer, "a").await;
-    for limit in [json!({"max_leases": 1}), json!({"max_rate": "1/s"})] {
-        let rejected = stage.start_with(consumer, "limited", &limit).await.unwrap();
-        assert_has(&rejected, &json!({"error": reason::FEATURE_UNAVAILABLE}));
-        let consumers = stage.client.list_consumers().await.unwrap();
-        assert!(consumers.iter().all(|it| it.name != consumer), "{consumers:?}");
-    }
-    let running = stage.start_with(consumer, "free", &json!({"max_leases": 0, "max_rate": "0/s"}));
-    stage.finish(&stage.expect(first, 1).await, "yield").await;
-    stage.finish(&stage.expect(first, 2).await, "postpone").await;
-    stage.wait_for_queue(consumer, first, QueueState::Waiting).await;
-    assert_warnings(&stage.stop("free", running).await, CANNOT_POSTPONE, 1);
 }
 
 async fn postponements(stage: &SdkConsumerWorkerFixture) {
@@ -56,8 +37,9 @@ async fn postponements(stage: &SdkConsumerWorkerFixture) {
         "{wait:?}"
     );
     let ended = stage.stop("postpone", running).await;
-    assert_warnings(&ended, "has failed", 0);
-    assert_warnings(&ended, CANNOT_POSTPONE, 0);
+    assert_not_warned(&ended, "has failed");
+    // The SDKs of the last release would say so if the response did not confirm the postponement.
+    assert_not_warned(&ended, "cannot postpone");
 }
 
 async fn limits(stage: &SdkConsumerWorkerFixture) {
@@ -93,8 +75,8 @@ async fn limits(stage: &SdkConsumerWorkerFixture) {
 
 /// The Rust driver has no log: that SDK tests its own.
 #[track_caller]
-fn assert_warnings(ended: &Value, words: &str, count: usize) {
+fn assert_not_warned(ended: &Value, words: &str) {
     if let Some(warnings) = ended.get("warnings") {
-        assert_eq!(warnings.to_string().matches(words).count(), count, "{ended}");
+        assert!(!warnings.to_string().contains(words), "{ended}");
     }
 }

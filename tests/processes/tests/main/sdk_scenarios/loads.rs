@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use processes::drivers::BuiltSdkTestDriver;
+use raftlog_proto::reason;
 use raftlog_proto::v1::NewOperation;
-use raftlog_proto::{error, reason};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
@@ -25,12 +25,8 @@ pub(super) async fn run_scenarios(build: fn() -> BuiltSdkTestDriver) {
     Box::pin(call_without_a_response(&stage)).await;
     connection_resets(&stage).await;
     for rejection in [
-        Status::unimplemented("an older node or replicator"),
-        error::status(
-            Code::PermissionDenied,
-            reason::FORBIDDEN,
-            "an older node with access rules",
-        ),
+        Status::unimplemented("a proxy that does not know the call"),
+        Status::permission_denied("a proxy that denies unknown calls"),
     ] {
         missing_call(&new_client(), rejection, 1).await;
     }

@@ -14,6 +14,7 @@ mod links;
 mod loads;
 mod reads;
 mod refused_workers;
+mod releases;
 mod schedules;
 mod server;
 mod steering;
@@ -24,8 +25,7 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use processes::drivers::{BuiltSdkTestDriver, SdkLanguage, SdkTestDriver};
-use processes::python::{GrpcioVersion, PythonInterpreter};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::python::PythonInterpreter;
 use processes::{binaries, typescript};
 use serde_json::Value;
 use server::{MockSdkCluster, MockSdkClusterState};
@@ -52,11 +52,8 @@ async fn the_python_sdk_follows_the_scenarios() {
 }
 
 #[test_support::test]
-async fn the_blocking_python_client_follows_the_scenarios_with_the_newest_grpcio() {
-    run_scenarios(|| {
-        BuiltSdkTestDriver::python(&PythonInterpreter::with(GrpcioVersion::Newest), &["--blocking"])
-    })
-    .await;
+async fn the_blocking_python_client_follows_the_scenarios() {
+    run_scenarios(|| BuiltSdkTestDriver::python(&PythonInterpreter::find(), &["--blocking"])).await;
 }
 
 #[test_support::test]
@@ -75,9 +72,9 @@ async fn python_workers_follow_the_scenarios() {
 }
 
 #[test_support::test]
-async fn blocking_python_workers_follow_the_scenarios_with_the_newest_grpcio() {
+async fn blocking_python_workers_follow_the_scenarios() {
     consumers::run_scenarios(BuiltSdkTestDriver::python(
-        &PythonInterpreter::with(GrpcioVersion::Newest),
+        &PythonInterpreter::find(),
         &["--blocking"],
     ))
     .await;
@@ -130,7 +127,7 @@ async fn python_workers_cope_with_deployments_handlers_and_links() {
 #[test_support::test]
 async fn blocking_python_workers_cope_with_deployments_handlers_and_links() {
     handlers::run_scenarios(BuiltSdkTestDriver::python(
-        &PythonInterpreter::with(GrpcioVersion::Newest),
+        &PythonInterpreter::find(),
         &["--blocking"],
     ))
     .await;
@@ -147,26 +144,18 @@ async fn raftctl_deliver_copes_with_links() {
 }
 
 #[test_support::test]
-async fn workers_of_all_sdks_work_with_version_0_3() {
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    for built in BuiltSdkTestDriver::of_all_sdks() {
-        handlers::run_with_release(built, &released).await;
-    }
+async fn all_sdks_work_with_servers_of_the_last_release() {
+    Box::pin(releases::run_with_released_servers(
+        BuiltSdkTestDriver::of_all_sdks(),
+    ))
+    .await;
 }
 
 #[test_support::test]
-async fn all_sdks_say_what_version_0_4_lacks() {
-    Box::pin(run_with_version_0_4(BuiltSdkTestDriver::of_all_sdks())).await;
-}
-
-async fn run_with_version_0_4(drivers: Vec<BuiltSdkTestDriver>) {
-    let cluster = handlers::start_release(&ReleasedBinaries::unpack(ReleasedVersion::V0_4)).await;
-    for (number, built) in drivers.into_iter().enumerate() {
-        let stage = workers::SdkConsumerWorkerFixture::new(built, &cluster);
-        jobs::run_with_release(&stage, &format!("old{number}")).await;
-        expiry::run_with_release(&stage.driver).await;
-        schedules::run_with_release(&stage.driver).await;
-    }
+async fn the_sdks_of_the_last_release_work_with_these_servers() {
+    let sources = tempfile::tempdir().unwrap();
+    let drivers = BuiltSdkTestDriver::of_last_release(sources.path());
+    Box::pin(releases::run_with_current_servers(drivers)).await;
 }
 
 #[test_support::test]

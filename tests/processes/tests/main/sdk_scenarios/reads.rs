@@ -150,14 +150,10 @@ async fn final_failures(stage: &SdkScenarioFixture) {
             begin(stage, call, &[], Some(always));
             assert_has(&stage.call(filtered.clone()).await, &json!({"error": reason}));
         }
-        for (wrong, call) in [
-            (MockStreamFault::Released, filtered),
-            (MockStreamFault::Gap, json!({"call": call, "count": 9})),
-        ] {
-            begin(stage, &call.to_string(), &[], Some(wrong));
-            let response = stage.driver.call(call, super::SHORT).await;
-            assert!(response["error"].is_string(), "{response}");
-        }
+        let all = json!({"call": call, "count": 9});
+        begin(stage, &all.to_string(), &[], Some(MockStreamFault::Gap));
+        let response = stage.driver.call(all, super::SHORT).await;
+        assert!(response["error"].is_string(), "{response}");
     }
 }
 

@@ -26,8 +26,10 @@ pub(super) async fn run_scenarios(stage: &SdkScenarioFixture) {
     ];
     for (rejection, reason) in [
         (says(Code::PermissionDenied, reason::FORBIDDEN), reason::FORBIDDEN),
-        // A node of an earlier version.
-        (Status::unimplemented(""), reason::FEATURE_UNAVAILABLE),
+        (
+            says(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE),
+            reason::FEATURE_UNAVAILABLE,
+        ),
     ] {
         let pulls = passing.drain(..).chain([rejection]);
         stage.begin(reason).pulls.extend(pulls);

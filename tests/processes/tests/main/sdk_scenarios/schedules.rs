@@ -19,21 +19,6 @@ pub(super) async fn run_scenarios(driver: &SdkTestDriver, client: &Client, prefi
     bad_input(driver, &format!("{prefix}bad")).await;
 }
 
-pub(super) async fn run_with_release(driver: &SdkTestDriver) {
-    let fields =
-        json!({"operations": [tomorrow("a", "n")], "subject": "a", "name": "n", "from": 1, "count": 1});
-    for name in [
-        "append",
-        "set_schedule",
-        "schedule_next",
-        "cancel_schedule",
-        "schedules",
-    ] {
-        let response = call(driver, name, fields.clone()).await;
-        assert_has(&response, &json!({"error": reason::FEATURE_UNAVAILABLE}));
-    }
-}
-
 async fn call(driver: &SdkTestDriver, name: &str, mut fields: Value) -> Value {
     fields["call"] = json!(name);
     let response = driver.call(fields.clone(), WAIT_TIMEOUT).await;

@@ -50,8 +50,6 @@ pub(super) enum MockStreamFault {
     EndAfter(usize),
     /// It leaves out the second operation.
     Gap,
-    /// It ignores the filter, as version 0.1.0 does.
-    Released,
 }
 
 /// Faults for the next calls, and for all calls after them.
@@ -270,8 +268,15 @@ fn result_of(data: &Bytes, room: &mut usize) -> v1::ExecutionResult {
     }
 }
 
-/// An operation, if any, and how far the log was searched, if the node says so.
-type MockReadMessage = (Option<LoggedOperation>, u64, Option<u64>);
+/// An operation, if any, and how far the log was searched.
+type MockReadMessage = (Option<LoggedOperation>, u64);
+
+fn with_token(operation: LoggedOperation) -> LoggedOperation {
+    LoggedOperation {
+        resume_token: format!("after-{}", operation.index),
+        ..operation
+    }
+}
 
 impl MockSdkNode {
     pub(super) fn state(&self) -> Result<MutexGuard<'_, MockSdkClusterState>, Status> {
@@ -309,10 +314,10 @@ impl MockSdkNode {
         if !outcome.needs_stream {
             let response = outcome.response.insert(v1::ReadResponse::default());
             let mut messages = self.messages(read.from_index, (&read.subjects, &[]), false)?;
-            while let Some((operation, commit_index, searched_through)) = messages.next().await.transpose()? {
+            while let Some((operation, commit_index)) = messages.next().await.transpose()? {
                 response.operations.extend(operation);
                 response.commit_index = commit_index;
-                response.searched_through = searched_through;
+                response.searched_through = Some(commit_index);
             }
         }
         Ok(outcome)
@@ -327,19 +332,17 @@ impl MockSdkNode {
     ) -> Result<BoxStream<MockReadMessage>, Status> {
         let mut state = self.state()?;
         let broken = state.streams.take();
-        let is_released = matches!(broken, Some(MockStreamFault::Released));
         let (subjects, prefixes) = filter;
         let matches = |subject: &String| {
-            let is_all = is_released || (subjects.is_empty() && prefixes.is_empty());
+            let is_all = subjects.is_empty() && prefixes.is_empty();
             is_all || subjects.contains(subject) || prefixes.iter().any(|prefix| subject.starts_with(prefix))
         };
-        let message = |operation, through| Ok((operation, through, (!is_released).then_some(through)));
         let found = state
             .log
             .iter()
             .filter(|it| it.index >= from && matches(&it.subject));
-        let mut messages: Vec<_> = found.map(|it| message(Some(it.clone()), it.index)).collect();
-        messages.push(message(None, state.log.len() as u64));
+        let mut messages: Vec<_> = found.map(|it| Ok((Some(it.clone()), it.index))).collect();
+        messages.push(Ok((None, state.log.len() as u64)));
         let stays_open = follows && !matches!(broken, Some(MockStreamFault::EndAfter(_)));
         match broken {
             Some(MockStreamFault::FailAfter(0, status)) => return Err(status),
@@ -349,7 +352,7 @@ impl MockSdkNode {
             }
             Some(MockStreamFault::EndAfter(count)) => messages.truncate(count),
             Some(MockStreamFault::Gap) => drop(messages.remove(1)),
-            Some(MockStreamFault::Released) | None => {}
+            None => {}
         }
         let messages = futures::stream::iter(messages);
         Ok(if stays_open {
@@ -471,11 +474,11 @@ impl OperationLog for MockSdkNode {
             (&request.subjects, &request.subject_prefixes),
             !request.until_current,
         )?;
-        let response = move |(operation, through, searched_through): MockReadMessage| v1::WatchResponse {
-            operations: operation.into_iter().collect(),
+        let response = move |(operation, through): MockReadMessage| v1::WatchResponse {
+            operations: operation.into_iter().map(with_token).collect(),
             commit_index: through,
             resume_token: format!("after-{through}"),
-            searched_through,
+            searched_through: Some(through),
             expired_through,
             expiry_checksum,
             ..Default::default()
@@ -495,10 +498,10 @@ impl OperationLog for MockSdkNode {
             (&request.subjects, &request.subject_prefixes),
             false,
         )?;
-        let response = move |(operation, commit_index, searched_through): MockReadMessage| v1::ReadResponse {
+        let response = move |(operation, commit_index): MockReadMessage| v1::ReadResponse {
             operations: operation.into_iter().collect(),
             commit_index,
-            searched_through,
+            searched_through: Some(commit_index),
             since_index: 0,
             expired_through,
             expiry_checksum,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use processes::wait::{WAIT_TIMEOUT, eventually};
-use raftlog_proto::reason;
 use serde_json::{Value, json};
 
 use super::assert_has;
@@ -15,20 +14,6 @@ const YEAR: Duration = Duration::from_hours(365 * 24);
 pub(super) async fn run_scenarios(stage: &SdkConsumerWorkerFixture) {
     long_delay(&stage.only("later")).await;
     pause_and_redelivery(&stage.only("steer")).await;
-}
-
-/// Version 0.3.0 knows none of this, and would deliver at once.
-pub(super) async fn run_with_release(stage: &SdkConsumerWorkerFixture) {
-    let unavailable = json!({"error": reason::FEATURE_UNAVAILABLE});
-    let (first, _) = stage.append("early", "a").await;
-    let rejected = stage.start_with("early", "delayed", &json!({"delay_ms": 1}));
-    assert_has(&rejected.await.unwrap(), &unavailable);
-    let running = stage.start_with("early", "prompt", &json!({"delay_ms": 0}));
-    assert_eq!(stage.expect(first, 1).await["worker"], "prompt");
-    stage.stop("prompt", running).await;
-    for call in ["pause", "resume", "redeliver", "explain"] {
-        assert_has(&call_consumer(stage, call, "early", first).await, &unavailable);
-    }
 }
 
 async fn long_delay(stage: &SdkConsumerWorkerFixture) {

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use processes::python::{GrpcioVersion, PythonInterpreter};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::python::PythonInterpreter;
+use processes::released::ReleasedBinaries;
 use processes::{binaries, go, typescript};
 
 #[test_support::test]
@@ -15,7 +15,7 @@ fn go_carries_traces_through_the_log() {
 
 #[test_support::test]
 fn python_carries_traces_through_the_log() {
-    let words = PythonInterpreter::with(GrpcioVersion::Newest).command("sdk/python/tests/with_traces.py");
+    let words = PythonInterpreter::find().command("sdk/python/tests/with_traces.py");
     pass_with_both_versions(Command::new("/usr/bin/env").args(words));
 }
 
@@ -26,8 +26,8 @@ fn typescript_carries_traces_through_the_log() {
 
 pub(super) fn pass_with_both_versions(command: &mut Command) {
     pass(command, binaries::path("raftctl"));
-    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
-    pass(command.env("RAFT_TEST_LEVEL_4", "1"), &released.path("raftctl"));
+    let released = ReleasedBinaries::unpack();
+    pass(command, &released.path("raftctl"));
 }
 
 pub(super) fn pass(command: &mut Command, raftctl: &Path) {

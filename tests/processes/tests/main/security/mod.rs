@@ -1,8 +1,12 @@
 //! TLS, identities and access rules.
 
+mod cert_commands;
 mod connections;
 mod consumers;
+mod defaults;
 mod deliver;
+mod doors;
+mod executor_errors;
 mod expiry;
 mod files;
 mod http_api;
@@ -13,6 +17,7 @@ mod submitters;
 mod tenants;
 mod tokens;
 mod tools;
+mod volume;
 
 use processes::address::ServiceAddress;
 use processes::api;
@@ -336,7 +341,8 @@ async fn connects(cluster: &TestCluster, node: u32) -> u64 {
 /// Members exchange their modes, certificates and CAs while clients submit operations.
 #[test_support::test]
 async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
-    let (mut cluster, mut certificates, _directory) = start("peers: off").await;
+    let options = TestClusterConfig::quick().with_node_flags(&["--tls-clients=off"]);
+    let (mut cluster, mut certificates, _directory) = start_with(options, "peers: off").await;
     let load = cluster.load("moving", 4, 1);
     load.wait_for_acknowledgements(100).await;
     for mode in ["allow", "prefer", "require"] {

@@ -5,10 +5,9 @@ use std::cell::{Cell, OnceCell};
 use futures::future::join_all;
 use processes::certificates::TestCertificates;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::released::{ReleasedBinaries, upgrade_at_once};
 use processes::wait::eventually;
 use raftlog_proto::FILTERS_MAX;
-use raftlog_proto::v1::{RaiseFeatureLevelRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
 
 use crate::consumers::ConsumerHttpClient;
@@ -43,21 +42,18 @@ fn orders() -> Value {
 }
 
 #[test_support::test]
-async fn rules_tell_owners_apart_from_level_5_on_and_earlier_consumers_keep_working() {
-    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+async fn rules_tell_owners_apart_and_consumers_of_level_4_keep_working() {
+    let release = ReleasedBinaries::unpack();
     let directory = tempfile::tempdir().unwrap();
     let certificates = TestCertificates::create(directory.path());
-    let mut cluster = release.start_upgraded(options(&certificates)).await;
+    let options = options(&certificates);
+    let mut cluster = release.start_at_level_4(options).await;
     let [billing, mailer, ops] =
         ["billing", "mailer", "ops"].map(|name| tenant(&cluster, &certificates, name));
     let early = ConsumerHttpClient::new(&billing, "early").create(orders()).await;
     assert_eq!(early.status().await["owner"], "cn:workload");
 
-    let administrator = certificates.client_with_dns_name("workload", "ops.example");
-    let mut api = ClusterClient::new(super::channel(cluster.address(1), &administrator).await);
-    api.raise_feature_level(RaiseFeatureLevelRequest {})
-        .await
-        .unwrap();
+    upgrade_at_once(&mut cluster).await;
     let late = ConsumerHttpClient::new(&billing, "late").create(orders()).await;
     assert_eq!(
         late.status().await["owner"],
@@ -158,10 +154,7 @@ async fn rules_of_expiry_and_schedules_are_hidden_from_a_tenant_with_the_reserve
     let certificates = TestCertificates::create(directory.path());
     let mut options = options(&certificates);
     certificates.write("access.yaml", &RULES.replace("[orders/]", "[orders/, $]"));
-    options
-        .node_flags
-        .extend(["--retain-all".to_owned(), format!("--expire={RULE}")]);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    options.node_flags.push(format!("--expire={RULE}"));
     let cluster = TestCluster::start(options).await;
     let [billing, ops] = ["billing", "ops"].map(|name| tenant(&cluster, &certificates, name));
     let (_, index) = ops.events("subject=$expire", None).await.operation().await;

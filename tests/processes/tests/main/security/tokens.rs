@@ -1,16 +1,13 @@
 //! Tokens of Kubernetes service accounts. The nodes know the issuer's keys from an earlier run.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use processes::api;
 use processes::certificates::TestCertificates;
 use processes::cluster::{TestCluster, TestClusterConfig};
+pub(super) use processes::tokens::MockTokenIssuer;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
 use raftlog_tls::TlsClient;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fs;
 use std::time::{Duration, SystemTime};
 use tokio_stream::StreamExt as _;
@@ -25,49 +22,6 @@ clients: allow
 tokens: {audience: raftlog.io/shop/orders}
 rules: [{who: {serviceAccount: shop/checkout}, may: [submit]}]
 ";
-
-/// The issuer of a Kubernetes cluster.
-pub(super) struct MockTokenIssuer {
-    key: EncodingKey,
-    /// The file in which a node keeps the issuer's keys.
-    pub(super) published: String,
-}
-
-impl MockTokenIssuer {
-    pub(super) fn create() -> Self {
-        let random = ring::rand::SystemRandom::new();
-        let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let secret = EcdsaKeyPair::generate_pkcs8(kind, &random).expect("a key");
-        let pair = EcdsaKeyPair::from_pkcs8(kind, secret.as_ref(), &random).expect("its pair");
-        let point = pair.public_key().as_ref();
-        let [x, y] = [&point[1..33], &point[33..]].map(|half| URL_SAFE_NO_PAD.encode(half));
-        let key =
-            json!({"kty": "EC", "crv": "P-256", "alg": "ES256", "use": "sig", "kid": "a", "x": x, "y": y});
-        Self {
-            key: EncodingKey::from_ec_der(secret.as_ref()),
-            published: json!({"issuer": "https://kubernetes", "keys": {"keys": [key]}}).to_string(),
-        }
-    }
-
-    /// A valid token, but for the claims that `change` replaces. `null` leaves a claim out.
-    pub(super) fn token(&self, change: &Value) -> String {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let mut claims = json!({
-            "iss": "https://kubernetes",
-            "aud": ["raftlog.io/shop/orders"],
-            "sub": "system:serviceaccount:shop:checkout",
-            "exp": now.expect("it is later than 1970").as_secs() + 3_600,
-        });
-        let claims = claims.as_object_mut().expect("an object");
-        claims.extend(change.as_object().expect("an object").clone());
-        claims.retain(|_, value| !value.is_null());
-        let header = Header {
-            kid: Some("a".to_owned()),
-            ..Header::new(Algorithm::ES256)
-        };
-        encode(&header, claims, &self.key).expect("a token")
-    }
-}
 
 pub(super) fn with_token<T>(message: T, token: &str) -> Request<T> {
     let mut request = Request::new(message);

@@ -200,7 +200,7 @@ async fn raftctl_says_why_it_does_not_trust_a_server() {
         .await
         .expect(0, &[]);
     for (flags, words) in [
-        (vec!["--cacert", &wrong], "give its CA (--cacert"),
+        (vec!["--cacert", &wrong], "give its CA (raftctl: --cacert"),
         (
             vec!["--cacert", &right, "--server-name", "other.example"],
             "the server's certificate is not for other.example",

@@ -68,7 +68,7 @@ impl NginxProxy {
 
     /// Whether it has failed to reach any node for a request.
     pub(super) fn has_found_no_node(&self, nodes: [u16; 3]) -> bool {
-        let errors = self.process.as_ref().map(TestProcess::stderr).unwrap_or_default();
+        let errors = self.process.as_ref().map_or_default(TestProcess::stderr);
         let has_failed = |node| {
             errors
                 .iter()

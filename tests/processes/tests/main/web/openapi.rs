@@ -43,7 +43,7 @@ async fn a_generated_go_client_submits_and_reads() {
     let (_cluster, url) = generate(directory, "go", &["-p", "withGoMod=false"]).await;
     fs::write(
         directory.join("go.mod"),
-        "module example.org/generated\n\ngo 1.23\n",
+        "module example.org/generated\n\ngo 1.27\n",
     )
     .unwrap();
     fs::write(directory.join("main.go"), include_str!("generated.go")).unwrap();

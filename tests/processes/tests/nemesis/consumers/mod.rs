@@ -1,4 +1,4 @@
-//! Consumers under kills, a partition and the replacement of every member, with `--retain-all`. Each fault hits the leader, which
+//! Consumers under kills, a partition and the replacement of every member. Each fault hits the leader, which
 //! serves the consumers, and lasts until writer and workers have made progress.
 
 mod check;
@@ -118,10 +118,8 @@ pub(crate) async fn run(network: LinuxNamespaceNetwork) {
 
 impl ConsumerNemesisRun {
     async fn start(mut network: LinuxNamespaceNetwork) -> Self {
-        // Without `--retain-all`, each new member would start from a snapshot.
-        let flags = ["--retain-all", "--snapshot-every-operations", "100"];
+        let flags = ["--snapshot-every-operations", "100"];
         let mut cluster = TestCluster::prepare(TestClusterConfig {
-            replicator_flags: ["--retain-all", "--executor", "none"].map(str::to_owned).to_vec(),
             hosts: network.hosts(),
             volumes: network.disks(),
             ..TestClusterConfig::with_timings("600ms..1200ms", "150ms")

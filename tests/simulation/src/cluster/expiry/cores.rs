@@ -1,6 +1,7 @@
 //! Drives the core of consumers in each replicator, as its runtime does.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_consumers::{
@@ -11,6 +12,7 @@ use raftlog_proto::v1;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryRecord;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
+use raftlog_time::UnixMicros;
 use rand::RngExt as _;
 
 use super::log::SimKeptLog;
@@ -35,6 +37,8 @@ pub(super) struct SimExpiringConsumers {
     /// The reads and the query that wait for a commit.
     reads: Vec<ConsumerReadRequest>,
     query: Option<(ExpiryQueryId, ExpiryQuery)>,
+    /// The log time in the node's last request for a review.
+    reviewed_at: UnixMicros,
     /// The consumer of each call without a response.
     pub(super) calls: BTreeMap<ConsumerCallId, &'static str>,
     pub(super) leases: Vec<(&'static str, v1::Lease)>,
@@ -68,6 +72,7 @@ impl SimCluster {
                 core: ConsumerCore::new(limits, self.random.random()),
                 reads: Vec::new(),
                 query: None,
+                reviewed_at: UnixMicros(0),
                 calls: BTreeMap::new(),
                 leases: Vec::new(),
             };
@@ -77,9 +82,17 @@ impl SimCluster {
     }
 
     /// Passes on a message of the node. The core is not polled.
-    pub(in crate::cluster) fn control_expiry(&mut self, number: NodeNumber, control: ConsumersControl) {
+    pub(in crate::cluster) fn control_expiry(&mut self, number: NodeNumber, mut control: ConsumersControl) {
+        if let (ConsumersControl::ReviewExpiry(request), Some(replicator)) =
+            (&mut control, &self.pods[&number].replicator)
+        {
+            replicator.add_parked_to(Arc::make_mut(request));
+        }
         let now = self.pod_time(number);
         if let Some(consumers) = self.expiring_consumers(number) {
+            if let ConsumersControl::ReviewExpiry(request) = &control {
+                consumers.reviewed_at = request.time;
+            }
             consumers.core.control(now, control).expect("the table is valid");
         }
     }
@@ -147,8 +160,7 @@ impl SimCluster {
             ConsumerEffect::Expiry(ExpiryEffect::Respond(response)) => {
                 self.send_to_node(number, stream?, FromReplicator::Expiry(response));
             }
-            ConsumerEffect::Expiry(ExpiryEffect::UnfinishedExpire { .. })
-            | ConsumerEffect::FilterNarrowed { .. } => {}
+            ConsumerEffect::FilterNarrowed { .. } => {}
         }
         Some(())
     }
@@ -156,6 +168,7 @@ impl SimCluster {
     /// Checks the grace period after the node's start, and aims faults at the proposal.
     fn expiry_proposed(&mut self, number: NodeNumber, record: &ExpiryRecord) -> Option<()> {
         self.trace_line(|| format!("replicator {number} proposes {record:?}"));
+        self.invariants.expiry.as_mut()?.reviewed_at = self.expiry.cores.get(&number)?.reviewed_at;
         let process = self.pods[&number].node.as_ref()?;
         let uptime = self.pod_time(number) - process.started;
         if process.node.raft()?.disk_full() {

@@ -104,9 +104,8 @@ impl SimKeptLog<'_> {
             }
             ExpiryQuery::LatestRecord(through) => {
                 let latest = log.expiry_records.range(..=through).next_back();
-                let (record, time) = latest
-                    .map(|(index, record)| (record.clone(), log.time_of(*index)))
-                    .unwrap_or_default();
+                let (record, time) =
+                    latest.map_or_default(|(index, record)| (record.clone(), log.time_of(*index)));
                 ExpiryQueryResult::Record(record, time)
             }
             ExpiryQuery::Span {
@@ -148,7 +147,7 @@ impl SimKeptLog<'_> {
                 let first = self
                     .schedules(prefix, *after + 1, *through)
                     .find(|index| log.time_of(*index) > *old_through || self.is_pending(*index));
-                ExpiryQueryResult::FinishedThrough(first.map_or(*through, |index| index - 1))
+                ExpiryQueryResult::FinishedThrough(first.map_or(*through, |index| index - 1), None)
             }
             ExpiryQuery::Counts(lists) => {
                 let count = |range: &SubjectFilteredLogRange| {

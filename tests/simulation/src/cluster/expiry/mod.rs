@@ -3,6 +3,7 @@
 
 mod clients;
 mod cores;
+mod holes;
 mod log;
 mod readers;
 
@@ -13,19 +14,18 @@ use std::time::Duration;
 use raftlog_core::{ExpiryPolicy, NodeInput, ReplicatorStreamEvent};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRules};
 use rand::RngExt as _;
 
 use super::SimCluster;
-use super::administrator::SimRetainAllPhase;
+use super::administrator::SimAdminPhase;
 use super::processes::PodProcessKind;
-use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
-use crate::expiry::{ExpiryChecker, GRACE, NOTHING_LOST, NOTHING_MISSED, check_hole};
+use crate::expiry::{ExpiryChecker, GRACE, NOTHING_LOST};
 use crate::violation::check_invariant;
 use cores::SimExpiringConsumers;
 pub(crate) use cores::SimExpiryReadResult;
+pub(crate) use holes::ObservedHoleLimits;
 use readers::SimExpiryReader;
 
 /// The longest time between two turns.
@@ -86,7 +86,7 @@ impl SimCluster {
                 self.settle(number);
             }
         }
-        if self.admin_phase == SimRetainAllPhase::Faults && self.disturbs_expiry(CHANGE_ONE_IN) {
+        if self.admin_phase == SimAdminPhase::Faults && self.disturbs_expiry(CHANGE_ONE_IN) {
             self.change_rules();
         }
     }
@@ -127,9 +127,7 @@ impl SimCluster {
     /// The cutoffs of a running replicator.
     pub(super) fn cutoffs_of(&self, number: NodeNumber) -> Arc<ExpiryCutoffs> {
         let replicator = self.pods[&number].replicator.as_ref();
-        replicator
-            .map(|replicator| Arc::clone(replicator.cutoffs()))
-            .unwrap_or_default()
+        replicator.map_or_default(|replicator| Arc::clone(replicator.cutoffs()))
     }
 
     /// A replicator obeys the cutoffs in its own log, and none that the cluster has not committed.
@@ -149,23 +147,12 @@ impl SimCluster {
         self.record_check(verdict.and(check_invariant(is_committed, NOTHING_LOST, describe)));
     }
 
-    pub(super) fn check_holes(&mut self, number: NodeNumber, fetched: &[LogOperation]) {
-        for hole in fetched.iter().filter(|operation| operation.is_hole()) {
-            self.count(CoveragePoint::HoleFetched);
-            self.record_check(check_hole(
-                hole,
-                &self.cutoffs_of(number),
-                &self.invariants.submissions,
-                NOTHING_MISSED,
-            ));
-        }
-    }
-
     /// Describes an operation that has yet to reach a consumer, or to expire by the leader's rules.
     pub(super) fn unfinished_expiry(&self) -> Option<String> {
         let checker = self.invariants.expiry.as_ref()?;
-        self.latest_raft()
-            .filter(|raft| raft.committed_feature_level() >= FeatureLevel::EXPIRY)?;
+        self.latest_raft().filter(|raft| {
+            raft.committed_feature_level() >= FeatureLevel::EXPIRY && self.has_level_for_executor(raft)
+        })?;
         let leader = self.leader()?;
         let status = self.pods[&leader]
             .node

@@ -13,6 +13,7 @@ use raftlog_replicate_log::schedule::{ScheduleSubject, ScheduleTime, ScheduleUse
 use rand::RngExt as _;
 
 use crate::cluster::SimCluster;
+use crate::pod::SimPod;
 use crate::schedules::AWAITED_DELAY_MAX;
 
 const NAMES: [&str; 3] = ["cancel", "remind", "retry"];
@@ -26,7 +27,10 @@ fn micros(duration: Duration) -> u64 {
 impl SimCluster {
     /// In a run with schedules, most of a writer's new submissions also change one.
     pub(in crate::cluster) fn add_any_schedule(&mut self, proposal: &mut Proposal, number: u64) {
-        if !self.options.schedules || self.one_in(4) {
+        // A pod of an earlier version may lead below the level of schedules.
+        let is_upgraded = self.pods.values().all(SimPod::is_current)
+            && self.numbers().any(|node| self.allows_schedules(node));
+        if !self.options.schedules || !is_upgraded || self.one_in(4) {
             return;
         }
         let subject = self.any_subject(number);

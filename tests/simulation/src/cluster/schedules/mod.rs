@@ -15,7 +15,7 @@ use raftlog_replicate_log::schedule::ScheduleKey;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 
 use super::SimCluster;
-use super::administrator::SimRetainAllPhase;
+use super::administrator::SimAdminPhase;
 use crate::coverage::CoveragePoint;
 use crate::event::{SimEvent, SimEventTarget};
 use crate::fault::SimFault;
@@ -95,7 +95,7 @@ impl SimCluster {
 
     /// True once in `of` cases while faults occur.
     fn disturbs_schedules(&mut self, of: u32) -> bool {
-        !self.has_healed() && self.admin_phase == SimRetainAllPhase::Faults && self.one_in(of)
+        !self.has_healed() && self.admin_phase == SimAdminPhase::Faults && self.one_in(of)
     }
 
     /// Passes on a message of the node. The walker is not polled.
@@ -107,6 +107,9 @@ impl SimCluster {
             && self.disturbs_schedules(10)
         {
             outcome.time = outcome.time + self.random_duration(CLOCK_STEP_MAX);
+        }
+        if let ConsumersControl::SchedulesSettled(outcome) = &control {
+            self.invariants.schedules.as_mut()?.note_report(outcome);
         }
         let now = self.pod_time(number);
         self.schedule_walk(number)?.walker.control(now, &control);

@@ -43,6 +43,9 @@ impl SimCluster {
                 NodeInput::Replicator(ReplicatorStreamEvent::LoadTaken),
             );
             member.run_round()?;
+            for report in member.schedule_reports.drain(..) {
+                checker.note_report(&report);
+            }
             match member.walker.poll(member.now) {
                 Some(ScheduleEffect::Query(id, query)) => {
                     let result = checker

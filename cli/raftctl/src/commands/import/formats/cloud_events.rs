@@ -20,6 +20,7 @@ pub(super) fn read(
         .map_err(|error| anyhow::Error::msg(text::printable(error.to_string().as_bytes())))?;
     let mut event = ImportSourceEvent {
         has_id: true,
+        is_cloud_event: true,
         ..ImportSourceEvent::default()
     };
     event.take_time(&mut fields, "time")?;

@@ -4,7 +4,10 @@ use anyhow::{Context as _, Result, ensure};
 use raftlog_application::attributes::{EncodedSubjectAndHeaders, check_subject};
 use raftlog_http_api::UserTimestamp;
 
-use super::order::ImportStreamPosition;
+use super::{
+    kurrentdb::KurrentStreamDeletion,
+    order::{ImportStreamPosition, ImportStreamStart, NatsDumpPosition},
+};
 use crate::operation::{
     json_fields::{JsonFields, on_one_line, quoted},
     json_line::JsonLineOperation,
@@ -14,13 +17,19 @@ use crate::operation::{
 const OWN_HEADERS: [&str; 5] = ["id", "type", "erased", "import-id", "original-time"];
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct ImportSourceEvent {
     pub(crate) printed: JsonLineOperation,
     /// It is a system event of the other store.
     pub(crate) is_internal: bool,
     /// Its headers tell it from all other events, whatever its time is.
     pub(crate) has_id: bool,
+    pub(crate) is_cloud_event: bool,
     pub(super) position: Option<ImportStreamPosition>,
+    pub(super) dump_position: Option<NatsDumpPosition>,
+    pub(crate) stream_start: Option<ImportStreamStart>,
+    /// It is a system event that says which events of a stream are deleted.
+    pub(crate) deletion: Option<KurrentStreamDeletion>,
     /// It was read through a link in another stream, so the input may have it already.
     pub(super) is_linked: bool,
 }
@@ -35,8 +44,19 @@ impl From<JsonLineOperation> for ImportSourceEvent {
 }
 
 impl ImportSourceEvent {
+    /// Its index or position in the source.
+    pub(crate) fn number(&self) -> Option<u64> {
+        self.printed
+            .index
+            .or(self.position.map(|position| position.number))
+    }
+
     pub(super) fn take_subject(&mut self, fields: &mut JsonFields<'_>, field: &str) -> Result<()> {
         self.printed.subject = fields.take_required(field)?;
+        self.check_subject(field)
+    }
+
+    pub(super) fn check_subject(&self, field: &str) -> Result<()> {
         check_subject(&self.printed.subject).with_context(|| quoted(field))
     }
 
@@ -64,13 +84,12 @@ impl ImportSourceEvent {
     }
 
     /// Each member of an object becomes a header. Other metadata become the header `metadata`.
-    pub(super) fn take_metadata(&mut self, fields: &mut JsonFields<'_>, field: &str) -> Result<()> {
-        let metadata = fields.take_content(field)?.unwrap_or_default();
+    pub(super) fn add_metadata(&mut self, field: &str, metadata: &str) -> Result<()> {
         if ["", "null"].contains(&metadata.trim()) {
             return Ok(());
         }
         let Ok(members) = JsonFields::parse(metadata.as_bytes()) else {
-            return self.add_header(field, "metadata", metadata.clone());
+            return self.add_header(field, "metadata", metadata.to_owned());
         };
         for (key, json) in members.into_rest().filter(|(_, json)| json.get() != "null") {
             let mut name = header_name(&with_word_breaks(&key));

@@ -5,8 +5,17 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::{ImportInputNotes, ImportSourceEvent, event::header_name, order::ImportStreamPosition};
+use super::{
+    ImportInputNotes, ImportSourceEvent,
+    event::header_name,
+    order::{ImportStreamPosition, JetStreamDelivery, NatsDumpPosition},
+};
 use crate::operation::json_fields::JsonFields;
+
+/// The subject of an acknowledgement begins with this.
+const ACKNOWLEDGEMENT_PREFIX: &str = "$JS.ACK.";
+/// Without the prefix. The long form has the domain and the account before them, and may have more after them.
+const SHORT_ACKNOWLEDGEMENT_TOKENS: usize = 7;
 
 type MessageHeaders = BTreeMap<String, Vec<String>>;
 
@@ -42,7 +51,8 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
         notes.ignore(std::mem::replace(&mut fields, inner));
     }
     let mut event = ImportSourceEvent::default();
-    let [subject, time, data, sequence] = if fields.has("Subject") {
+    let is_dumped = fields.has("Subject");
+    let [subject, time, data, sequence] = if is_dumped {
         ["Subject", "Time", "Data", "Sequence"]
     } else {
         ensure!(fields.has_any(&["seq", "hdrs"]), "`seq` is missing");
@@ -55,9 +65,62 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
     for (name, values) in take_headers(&mut fields)? {
         event.add_header(&format!("{field}.{name}"), &header_name(&name), values.join(", "))?;
     }
-    event.position = ImportStreamPosition::of(&fields, sequence);
+    // Some versions dump the server's heartbeats and its requests for flow control too.
+    let status = event.printed.headers.get("status");
+    if is_dumped && event.printed.data.is_empty() && status.is_some_and(|status| status == "100") {
+        event.is_internal = true;
+        return Ok(event);
+    }
+    let size = event.printed.headers.get("nats-msg-size");
+    ensure!(
+        !event.printed.data.is_empty() || size.is_none_or(|size| size == "0"),
+        "the message was read without its data: export without --headers-only"
+    );
+    event.position = ImportStreamPosition::of(&fields, sequence, None);
+    if let Some(reply) = fields
+        .text("Reply")
+        .filter(|reply| reply.starts_with(ACKNOWLEDGEMENT_PREFIX))
+    {
+        let (delivery, time) =
+            parse_acknowledgement(&reply).context("`Reply` lacks the sequence or the time")?;
+        event.printed.time.get_or_insert(time);
+        event.dump_position = Some(NatsDumpPosition::Delivered(delivery));
+        fields.discard(&["Reply"]);
+    } else if is_dumped && event.position.is_none() {
+        event.dump_position = Some(NatsDumpPosition::Lost);
+    }
     notes.ignore(fields);
     Ok(event)
+}
+
+/// Returns the place of the message, and its time in the stream.
+fn parse_acknowledgement(reply: &str) -> Option<(JetStreamDelivery, String)> {
+    let tokens: Vec<&str> = reply.strip_prefix(ACKNOWLEDGEMENT_PREFIX)?.split('.').collect();
+    let tokens = match tokens.as_slice() {
+        [_domain, _account, rest @ ..] if rest.len() >= SHORT_ACKNOWLEDGEMENT_TOKENS => rest,
+        short => short,
+    };
+    let [
+        stream,
+        consumer,
+        attempt,
+        sequence,
+        deliveries,
+        nanos,
+        _pending,
+        ..,
+    ] = *tokens
+    else {
+        return None;
+    };
+    let deliveries = deliveries.parse().ok()?;
+    let delivery = JetStreamDelivery {
+        stream: stream.to_owned(),
+        sequence: sequence.parse().ok()?,
+        consumer: (attempt == "1").then(|| (consumer.to_owned(), deliveries)),
+    };
+    let time = jiff::Timestamp::from_nanosecond(nanos.parse::<i64>().ok()?.into()).ok()?;
+    Some((delivery, time.to_string()))
 }
 
 fn take_headers(fields: &mut JsonFields<'_>) -> Result<MessageHeaders> {

@@ -2,7 +2,11 @@
 
 use anyhow::{Result, ensure};
 
-use super::{ImportInputNotes, ImportSourceEvent, order::ImportStreamPosition};
+use super::{
+    ImportInputNotes, ImportSourceEvent,
+    order::{EarlierStreamEvents, ImportStreamPosition},
+    python_bytes,
+};
 use crate::operation::json_fields::JsonFields;
 
 pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
@@ -12,10 +16,16 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
     event.add_header("data", "content-type", "application/json".to_owned())?;
     event.take_id(&mut fields, "id")?;
     event.take_time(&mut fields, "time")?;
-    event.take_metadata(&mut fields, "metadata")?;
+    event.add_metadata("metadata", &fields.take_content("metadata")?.unwrap_or_default())?;
     ensure!(fields.mentions("data"), "`data` is missing");
-    event.printed.data = fields.take_content("data")?.unwrap_or_default().into();
-    event.position = ImportStreamPosition::of(&fields, fields.spelling("position", &["global_position"]));
+    let data = fields.take_content("data")?.unwrap_or_default();
+    ensure!(
+        python_bytes::decode(&data).is_none(),
+        "`data` are bytes as Python prints them: decode them, or give --format kurrentdb and `stream_position` if they are from there"
+    );
+    event.printed.data = data.into();
+    event.position = ImportStreamPosition::of(&fields, "position", Some(EarlierStreamEvents::Unknown))
+        .or_else(|| ImportStreamPosition::of(&fields, "global_position", None));
     notes.ignore(fields);
     Ok(event)
 }

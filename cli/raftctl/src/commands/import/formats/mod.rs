@@ -6,6 +6,7 @@ mod jetstream;
 mod kurrentdb;
 mod message_db;
 mod order;
+mod python_bytes;
 #[cfg(test)]
 mod tests;
 
@@ -15,16 +16,24 @@ use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 use serde::Serialize;
 
+use super::ImportArgs;
 use crate::operation::{
     json_fields::JsonFields,
     json_line::{self, ParsedOperationJsonLine},
+    omitted_schedules,
 };
 pub(super) use event::ImportSourceEvent;
-use order::ImportStreamOrderChecker;
-pub(super) use order::ImportStreamOrderError;
+use kurrentdb::KurrentFeedChecker;
+pub(super) use kurrentdb::{DeletedEventCollector, DeletedEvents, KurrentStreamDeletion};
+pub(super) use order::{EarlierStreamEvents, ImportStreamOrderChecker, ImportStreamStart};
 
 /// An operation cannot be empty. `POST /v1/cloudevents` stores the same text.
 const NO_DATA: &str = "null";
+
+/// An error that is not that of one line. Its text names the way on.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct ImportRefusal(pub(super) String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -60,6 +69,9 @@ pub(super) struct ImportInputNotes {
     pub(super) without_subject: u64,
     /// The number of those that have no data.
     pub(super) without_data: u64,
+    /// Some events came with the time of a link instead of their own.
+    #[serde(skip)]
+    pub(super) has_link_times: bool,
 }
 
 impl ImportInputNotes {
@@ -71,16 +83,23 @@ impl ImportInputNotes {
 pub(super) struct ImportRecordDecoder {
     chosen: Option<ImportFormat>,
     previous: Option<ImportFormat>,
-    order: ImportStreamOrderChecker,
+    skips_schedules: bool,
+    feeds: KurrentFeedChecker,
 }
 
 impl ImportRecordDecoder {
-    pub(super) fn new(chosen: Option<ImportFormat>) -> Self {
+    pub(super) fn new(arguments: &ImportArgs) -> Self {
         Self {
-            chosen,
+            chosen: arguments.format,
             previous: None,
-            order: ImportStreamOrderChecker::default(),
+            skips_schedules: arguments.skip_schedules,
+            feeds: KurrentFeedChecker::new(arguments),
         }
+    }
+
+    /// Fails if the input has ended too early.
+    pub(super) fn finish(&self) -> Result<()> {
+        self.feeds.finish()
     }
 
     pub(super) fn decode(
@@ -103,6 +122,13 @@ impl ImportRecordDecoder {
         let events = match format {
             ImportFormat::Raftlog => {
                 let content = ParsedOperationJsonLine::for_import(fields)?;
+                ensure!(
+                    content.omits_schedules.is_empty() || self.skips_schedules,
+                    ImportRefusal(format!(
+                        "the export lacks the schedules of its subjects, and some may be pending: {}, or give --skip-schedules",
+                        omitted_schedules::advice(&content.omits_schedules)
+                    ))
+                );
                 notes.ignored_fields.extend(content.ignored_fields);
                 return Ok(content
                     .operations
@@ -110,7 +136,7 @@ impl ImportRecordDecoder {
                     .map(ImportSourceEvent::from)
                     .collect());
             }
-            ImportFormat::Kurrentdb => kurrentdb::read(fields, notes),
+            ImportFormat::Kurrentdb => kurrentdb::read(fields, &mut self.feeds, notes),
             ImportFormat::MessageDb => message_db::read(fields, notes).map(|event| vec![event]),
             ImportFormat::Jetstream => jetstream::read(fields, notes).map(|event| vec![event]),
             ImportFormat::Cloudevents => cloud_events::read(fields, json, notes).map(|event| vec![event]),
@@ -120,7 +146,10 @@ impl ImportRecordDecoder {
             .iter_mut()
             .filter(|event| !event.is_internal && !event.printed.erased)
         {
-            self.order.check(event)?;
+            ensure!(
+                !event.printed.subject.starts_with('$'),
+                "its subject begins with `$`, which is reserved here, so it needs another"
+            );
             notes.without_subject += u64::from(event.printed.subject.is_empty());
             if event.printed.data.is_empty() {
                 event.printed.data = NO_DATA.into();

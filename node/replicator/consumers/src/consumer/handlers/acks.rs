@@ -37,7 +37,7 @@ const LEASE_EXPIRED_ERROR: &str =
     "the lease has expired: the worker has stopped, or needs longer than lease_timeout";
 const ATTEMPT_TIMEOUT_ERROR: &str =
     "the attempt has made no progress within attempt_timeout: its handler may hang";
-/// From feature level 5 on, a wait of at least this length is stored, so that it survives a change of leader.
+/// A wait of at least this length is stored, so that it survives a change of leader.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) struct AckHandler<'a> {
@@ -93,7 +93,7 @@ impl<'a> AckHandler<'a> {
         }
         self.schedule.activate(now, self.backlog);
         self.fairness.account_retries(now, self.backlog);
-        let postponed = acks.iter().any(|ack| postponement_of(ack, context).is_some());
+        let postponed = acks.iter().any(|ack| postponement_of(ack).is_some());
         let mut lost = Vec::new();
         for ack in acks {
             if !self.apply_ack(now, &ack, context) {
@@ -236,7 +236,7 @@ impl<'a> AckHandler<'a> {
             };
             // If the lease has expired, the queue waits or is parked for that failure. A release without progress leaves it so.
             let keeps_failure = action == LeaseAction::Release && done == 0 && !queue.is_leased();
-            if let Some(wait) = postponement_of(ack, context).filter(|_| has_operations) {
+            if let Some(wait) = postponement_of(ack).filter(|_| has_operations) {
                 postpone(queue, now + wait, &ack.error, context);
             } else if has_failed {
                 fail_as_reported(now, queue, ack, settings, context);
@@ -285,10 +285,10 @@ fn record_blocking_error(queue: &mut OpenQueue, error: &str) {
     }
 }
 
-/// The wait that an acknowledgement asks for, if it is a postponement. While the feature gate is closed, it is only a nack.
-fn postponement_of(ack: &Acknowledgement, context: &ConsumerContext) -> Option<Duration> {
+/// The wait that an acknowledgement asks for, if it is a postponement.
+fn postponement_of(ack: &Acknowledgement) -> Option<Duration> {
     let wait = Duration::from_millis(ack.postpone_milliseconds?);
-    (ack.action() == LeaseAction::Nack && context.gate.is_open()).then_some(wait)
+    (ack.action() == LeaseAction::Nack).then_some(wait)
 }
 
 /// Has a queue wait without counting an attempt. Even a short wait is stored, because the handler relies on it and on the count.
@@ -302,7 +302,7 @@ fn postpone(queue: &mut OpenQueue, until: MonotonicTime, reason: &str, context: 
     queue.wait_cause = QueueWaitCause::Postponement;
     queue.error = truncated(reason, ERROR_BYTES_MAX);
     queue.state = ActiveDeliveryQueueState::Waiting { until };
-    queue.long_wait_until = context.log_clock.map(|clock| clock.time_at(until));
+    queue.long_wait_until = Some(context.log_clock.time_at(until));
     plant!(PostponementNotStored, queue.long_wait_until = None);
     note_survival(queue);
 }
@@ -370,8 +370,6 @@ fn await_retry(
     let wait = delay.unwrap_or_else(|| settings.backoff(queue.failures, context.random.random()));
     let until = now + wait;
     queue.state = ActiveDeliveryQueueState::Waiting { until };
-    let log_clock = context
-        .log_clock
-        .filter(|_| wait >= LONG_WAIT || queue.postponements > 0);
-    queue.long_wait_until = log_clock.map(|clock| clock.time_at(until));
+    let is_stored = wait >= LONG_WAIT || queue.postponements > 0;
+    queue.long_wait_until = is_stored.then(|| context.log_clock.time_at(until));
 }

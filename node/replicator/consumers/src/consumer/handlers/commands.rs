@@ -204,14 +204,18 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
     }
 
     /// Delivers the operations of one subject again. By the invariant, an open queue with a lower next index is all that it takes.
-    /// Returns the number of queues that have changed, which is 0 or 1.
+    /// The request has passed [`Self::check_redelivery`], and `first` is the first operation that it selects. Returns the number of queues
+    /// that have changed, which is 0 or 1.
     pub(crate) fn redeliver(
         &mut self,
         now: MonotonicTime,
         command: u64,
         request: &v1::RedeliverRequest,
+        first: OperationIndex,
     ) -> Result<u32, ConsumerRejection> {
-        self.check_redelivery(request)?;
+        if first > self.backlog.position() {
+            return Ok(0);
+        }
         let subject: Arc<str> = request.subject.as_str().into();
         let from = OperationIndex(request.from_index);
         let held = ActiveDeliveryQueueState::Held { command };
@@ -242,7 +246,7 @@ impl<'a> ConsumerQueueCommandHandler<'a> {
         Ok(self.record_queue_command(now, &[subject]))
     }
 
-    fn check_redelivery(&self, request: &v1::RedeliverRequest) -> Result<(), ConsumerRejection> {
+    pub(crate) fn check_redelivery(&self, request: &v1::RedeliverRequest) -> Result<(), ConsumerRejection> {
         let name = self.name;
         let from = request.from_index;
         let position = self.backlog.position();

@@ -115,10 +115,10 @@ impl<'a> ConsumerQueueLoader<'a> {
             queue.wait_cause = wait.cause;
             queue.postponements = wait.postponements;
             queue.long_wait_until = Some(wait.until);
-            let left = context.log_clock.map(|clock| wait.until - clock.time_at(now));
-            plant!(StoredWaitIgnored, let left = None);
+            let left = context.clock_corrections.end_of_wait(wait.until) - context.log_clock.time_at(now);
+            plant!(StoredWaitIgnored, let left = std::time::Duration::ZERO);
             queue.state = ActiveDeliveryQueueState::Waiting {
-                until: now + left.unwrap_or_default().min(WAIT_MAX),
+                until: now + left.min(WAIT_MAX),
             };
         }
         queue

@@ -48,7 +48,7 @@ impl<'a> QueuePoolHandler<'a> {
         let queues = &mut self.backlog.queues;
         // The first checkpoint of a new or reset consumer has to hold all of it.
         let size = if self.checkpoints.is_stored() {
-            context.pool_size()
+            context.limits.pool_size
         } else {
             0
         };

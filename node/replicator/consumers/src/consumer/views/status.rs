@@ -60,7 +60,7 @@ pub(crate) fn next_attempt_time(
     settings: &ValidatedConsumerSettings,
     context: &ConsumerContext,
 ) -> UnixMicros {
-    let clock = context.log_clock.unwrap_or(context.call_clock);
+    let clock = context.log_clock;
     match queue.state {
         ActiveDeliveryQueueState::Waiting { until } => {
             let stored = queue.long_wait_until.filter(|_| queue.retained_from.is_none());
@@ -68,7 +68,7 @@ pub(crate) fn next_attempt_time(
         }
         ActiveDeliveryQueueState::Scheduled { time } => delay::due_time(settings, time),
         // The queue is looking for operations that are gone.
-        _ if state_of(queue) == QueueState::Waiting => clock.time_at(context.call_clock.reported_at),
+        _ if state_of(queue) == QueueState::Waiting => clock.time_at(context.called_at),
         _ => UnixMicros(0),
     }
 }
@@ -285,7 +285,7 @@ impl<'a> ConsumerStatusView<'a> {
             chunk_damaged: self.reads.is_blocked_by_damage(now),
             pooled_queues: u32::try_from(self.backlog.queues.pool_places()).unwrap_or(u32::MAX),
             pool_used: u32::try_from(context.pool_used).unwrap_or(u32::MAX),
-            pool_size: u32::try_from(context.pool_size()).unwrap_or(u32::MAX),
+            pool_size: u32::try_from(context.limits.pool_size).unwrap_or(u32::MAX),
             served_milliseconds: milliseconds(now - self.served_since),
             ..Default::default()
         };

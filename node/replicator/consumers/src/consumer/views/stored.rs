@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use raftlog_planted::plant;
 
-use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
@@ -15,9 +14,7 @@ use crate::consumer::parts::queues::STORED_ERRORS_MAX;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::settings::ValidatedConsumerSettings;
-use crate::stored::{
-    QueueWaitCause, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes,
-};
+use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes};
 
 /// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;
@@ -46,8 +43,8 @@ impl<'a> StoredConsumerView<'a> {
     }
 
     /// Returns the state that a round would store now.
-    pub(crate) fn with_dormant_rows(&self, context: &ConsumerContext) -> StoredConsumer {
-        let mut stored = self.to_stored(context);
+    pub(crate) fn with_dormant_rows(&self) -> StoredConsumer {
+        let mut stored = self.to_stored();
         let dormant = self.backlog.queues.dormant.all();
         stored
             .rows
@@ -56,7 +53,7 @@ impl<'a> StoredConsumerView<'a> {
     }
 
     /// Returns that state without the dormant queues, which track their own changes.
-    pub(crate) fn to_stored(&self, context: &ConsumerContext) -> StoredConsumer {
+    pub(crate) fn to_stored(&self) -> StoredConsumer {
         let failed = self
             .backlog
             .queues
@@ -85,15 +82,11 @@ impl<'a> StoredConsumerView<'a> {
             };
             if let Some(until) = queue.long_wait_until.filter(|_| !row.is_parked) {
                 row.attempts = queue.failures;
-                let cause = match queue.wait_cause {
-                    QueueWaitCause::DelayedNack if !context.gate.is_open() => QueueWaitCause::Failure,
-                    cause => cause,
-                };
                 row.wait = Some(StoredRetryWait {
                     until,
                     blamed: queue.blamed,
                     expiries: queue.expiries,
-                    cause,
+                    cause: queue.wait_cause,
                     postponements: queue.postponements,
                 });
             }
@@ -108,11 +101,7 @@ impl<'a> StoredConsumerView<'a> {
             position: self.backlog.position(),
             rows: rows.into_iter().collect(),
             leases: BTreeMap::new(),
-            update: self
-                .updates
-                .filter_update()
-                .filter(|_| context.has_log_clock())
-                .cloned(),
+            update: self.updates.filter_update().cloned(),
             delay_reduction: self.updates.delay_reduction().cloned(),
             erasure: self.erasures.applied_through(),
         };

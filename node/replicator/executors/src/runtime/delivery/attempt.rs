@@ -69,7 +69,7 @@ impl ExecutionAttempt {
             span.number("raftlog.attempt", self.number);
             match response.of(position) {
                 Some(Ok(_)) => span.succeed(),
-                Some(Err(failed)) => span.fail(&failed.why),
+                Some(Err(failed)) => span.fail(failed.unquoted()),
                 None => span.fail("the attempt ended before this operation"),
             }
         }
@@ -88,8 +88,12 @@ fn delivered<'a>(
         submitter: attributes.submitter.as_str(),
         headers: DeliveryHeaders(attributes.envelope.headers().collect()),
     });
+    let derived_id = operation
+        .attributes
+        .as_ref()
+        .and_then(|it| it.envelope.derived_id());
     raftlog_delivery::OperationToDeliver {
-        key: format!("{cluster}/{}", operation.index.0),
+        key: derived_id.map_or_else(|| format!("{cluster}/{}", operation.index.0), str::to_owned),
         index: operation.index.0,
         term: operation.term.0,
         data: operation.data.clone(),

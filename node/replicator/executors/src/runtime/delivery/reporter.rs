@@ -116,7 +116,7 @@ impl SchedulerStatusReporter {
             ExecutorFailure {
                 kind: kind.into(),
                 index: failure.index.0,
-                // With the defaults, the status quotes the endpoint as that of released versions does.
+                // With the defaults, the status quotes the endpoint as that of version 0.5.0 does.
                 message: if self.is_serial {
                     failure.failed.why.clone()
                 } else {

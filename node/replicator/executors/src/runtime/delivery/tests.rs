@@ -19,6 +19,10 @@ struct MockEmptyLogSource;
 
 #[tonic::async_trait]
 impl ExecutorLogSource for MockEmptyLogSource {
+    fn mask_expired(&self, operations: Vec<LogOperation>) -> Vec<LogOperation> {
+        operations
+    }
+
     async fn read(
         &self,
         _: OperationIndex,

@@ -127,8 +127,7 @@ impl ExecutorRuntime {
             full: blocker.is_none() && status.parking.as_ref().is_some_and(|parking| parking.full),
             unavailable: blocker
                 .as_ref()
-                .map(OperationParkingBlockedReason::to_string)
-                .unwrap_or_default(),
+                .map_or_default(OperationParkingBlockedReason::to_string),
         });
         if let Some(blocker @ OperationParkingBlockedReason::FlagMissing) = blocker {
             // The status shows this as a failure, so that leadership moves to a member that can execute.

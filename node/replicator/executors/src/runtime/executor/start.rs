@@ -9,6 +9,8 @@ use raftlog_proto::QUERIES_MAX;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_telemetry::logging::LoggingHandle;
+use raftlog_telemetry::rate_limited_log::{RateLimitedLogger, SuppressedLogLineMetrics};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use super::{ExecutionCoreAccess, ExecutorMetrics, ExecutorRuntime, ExecutorTaskHandle};
@@ -36,6 +38,8 @@ pub struct ExecutorSetup<'a> {
     pub data_dir: &'a Path,
     /// The output of the executor `log`.
     pub logging: &'a LoggingHandle,
+    /// Counts the lines that the default executor leaves out.
+    pub suppressed: &'a SuppressedLogLineMetrics,
     /// The log begins after this operation.
     pub compacted: OperationIndex,
     /// The process around it.
@@ -54,6 +58,7 @@ impl ExecutorRuntime {
             config,
             data_dir,
             logging,
+            suppressed,
             compacted,
             host,
         } = setup;
@@ -86,7 +91,7 @@ impl ExecutorRuntime {
         let runs_max = config.executing_operations_max + 1;
         let mut setup = |calling| DeliveryExecutorSetup::new(node, calling, runs_max, data_dir, registry);
         let task = match executor {
-            ExecutorConfig::Log => {
+            ExecutorConfig::Default | ExecutorConfig::Log => {
                 let (runs, queue) = mpsc::channel(runs_max);
                 let (printed, executed) = watch::channel(core.executed());
                 let executor = StdoutExecutor {
@@ -94,6 +99,8 @@ impl ExecutorRuntime {
                     format: logging.format(),
                     lines: logging.lines().clone(),
                     status: link.status,
+                    size_lines: (*executor == ExecutorConfig::Default)
+                        .then(|| RateLimitedLogger::new(suppressed, Handle::current())),
                 };
                 tokio::spawn(executor.run(queue, printed));
                 tokio::spawn(log_query::run(kind, link.host.source, link.queries));

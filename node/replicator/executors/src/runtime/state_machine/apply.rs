@@ -438,6 +438,7 @@ fn applied(operation: LogOperation) -> AppliedOperation {
         time_micros: attributes.time.0,
         submitter: attributes.submitter.as_str().to_owned(),
         submission_continues: attributes.continues,
+        derived_id: attributes.envelope.derived_id().unwrap_or_default().to_owned(),
         ..plain
     }
 }

@@ -160,7 +160,6 @@ impl StateMachineFailure {
         }
     }
 
-    /// Released versions of `raftctl explain` match the first two words.
     fn no_connection(why: &str) -> Self {
         Self {
             kind: ExecutorFailureKind::Unreachable,

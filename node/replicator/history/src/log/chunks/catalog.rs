@@ -217,6 +217,16 @@ impl ChunkCatalog {
             .map(|chunk| chunk.range)
     }
 
+    /// The size of the chunks that have an operation after this index.
+    pub(in crate::log) fn bytes_beyond(&self, index: OperationIndex) -> u64 {
+        let beyond = self
+            .chunks
+            .iter()
+            .rev()
+            .take_while(|chunk| chunk.range.last > index);
+        beyond.map(|chunk| chunk.bytes).sum()
+    }
+
     pub(in crate::log) fn bytes(&self) -> u64 {
         self.bytes
     }

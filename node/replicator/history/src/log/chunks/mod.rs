@@ -251,7 +251,7 @@ impl ChunkStore {
         intact.last().map(|chunk| chunk.range.last)
     }
 
-    /// Removes the chunks up to a base that is on disk.
+    /// Removes the chunks up to a base.
     pub(super) fn drop_through(&mut self, base: OperationIndex) {
         while let Some(chunk) = self.catalog.pop_through(base) {
             self.manifest.remove(chunk.range);

@@ -114,7 +114,7 @@ pub(in crate::log) fn inspect(
 
 impl ErasureAudit {
     /// A pass must not replace chunks meanwhile, or one would undo the work of the other.
-    pub(super) fn is_within_chunk(&self) -> bool {
+    pub(in crate::log) fn is_within_chunk(&self) -> bool {
         !matches!(
             self.step,
             ErasureAuditStep::NextChunk | ErasureAuditStep::LacksSpace
@@ -241,6 +241,7 @@ impl ReplicatorLog {
         self.begin_audit_when_due();
         while !self.erasures.is_replacing()
             && self.rewrite.is_none()
+            && !self.has_dropped_chunks()
             && let Some(audit) = &mut self.erasures.audit
             && matches!(audit.step, ErasureAuditStep::NextChunk)
         {

@@ -119,6 +119,7 @@ impl ReplicatorLog {
         let erasures = &mut self.erasures;
         while let Some(index) = erasures.pending.commit_next(commit) {
             erasures.last = erasures.last.max(index);
+            self.schedules.forget_erased(erasures.pending.mask());
             if index <= erasures.applied_on_arrival {
                 erasures.pending.forget_through(index);
                 erasures.erased_through = index;
@@ -158,6 +159,7 @@ impl ReplicatorLog {
     pub(super) fn erase_when_due(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
         self.continue_audited_chunk(effects);
         self.continue_rewrite(effects);
+        self.remove_dropped_chunks();
         self.continue_pass(effects);
         self.audit_next_chunk(effects);
     }

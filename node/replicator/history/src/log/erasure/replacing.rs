@@ -87,10 +87,16 @@ impl ReplicatorLog {
     }
 
     pub(super) fn continue_replacing(&mut self, effects: &mut dyn ReplicatorLogEffectSink) {
+        // A start removes a chunk that the state does not name, and its entry in the manifest would make its successor look outdated.
+        let is_recorded = self.writing.durable().before_segments().index == self.sealed_through();
+        // The file of a dropped chunk has the data until it is removed.
+        let is_free = self.rewrite.is_none() && !self.is_dropping() && !self.chunks.is_removing();
+        let dropped = self.dropped();
         let replacing = self.erasures.replacing();
         match replacing.step {
-            ErasureChunkRewritePhase::Rewriting if self.rewrite.is_none() => {
-                match replacing.chunks.pop_first() {
+            ErasureChunkRewritePhase::Rewriting if is_recorded && is_free => {
+                let mut chunks = std::iter::from_fn(|| replacing.chunks.pop_first());
+                match chunks.find(|chunk| chunk.last > dropped) {
                     Some(chunk) => self.begin_rewrite(ChunkRewritePurpose::Erasure, None, chunk, effects),
                     None => self.end_replacing(),
                 }
@@ -110,7 +116,7 @@ impl ReplicatorLog {
             Some(LogErasurePhase::RollingSegment) => self.rewrite.is_none() && self.is_disk_full(),
             Some(LogErasurePhase::Sealing(_)) | None => self.rewrite.is_none(),
         };
-        is_free && self.erasures.audit.is_none()
+        is_free && self.erasures.audit.is_none() && !self.is_dropping()
     }
 
     /// Lets a pass that waits for space search its chunks again later, because expiry may merge them.

@@ -19,8 +19,10 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord};
+use raftlog_time::UnixMicros;
 
 use super::ReplicatorLog;
+use crate::effect::LogStorageNotice;
 use pass::ExpiryPassState;
 pub use progress::ExpiryProgress;
 pub(super) use reserve::CHANGE_CHUNK_RESERVE;
@@ -32,20 +34,23 @@ pub(super) struct LogExpiryState {
     pub(super) progress: Arc<ExpiryProgress>,
     pub(super) uncommitted: UncommittedCutoffs,
     pass: ExpiryPassState,
+    /// See [`ReplicatorLog::allow_holes_through`].
+    holes_through: OperationIndex,
     retirement: PrefixRetirementTracker,
     pub(super) reserve: ChunkSpaceReserve,
 }
 
-/// The records of the `$expire` operations after the commit index.
+/// The records of the `$expire` operations after the commit index, with their times.
 #[derive(Debug, Default)]
-pub(super) struct UncommittedCutoffs(BTreeMap<OperationIndex, ExpiryRecord>);
+pub(super) struct UncommittedCutoffs(BTreeMap<OperationIndex, (ExpiryRecord, UnixMicros)>);
 
 impl UncommittedCutoffs {
     /// Takes the next operation of the log.
     #[inline]
     pub(super) fn note(&mut self, operation: &LogOperation) {
         if let Some(record) = operation.expiry_record() {
-            self.0.insert(operation.index, record);
+            let time = operation.attributes.as_ref().map(|it| it.time);
+            self.0.insert(operation.index, (record, time.unwrap_or_default()));
         }
     }
 
@@ -53,7 +58,7 @@ impl UncommittedCutoffs {
         self.0.split_off(&from);
     }
 
-    fn commit_next(&mut self, commit: OperationIndex) -> Option<ExpiryRecord> {
+    fn commit_next(&mut self, commit: OperationIndex) -> Option<(ExpiryRecord, UnixMicros)> {
         let next = self.0.first_entry().filter(|next| *next.key() <= commit)?;
         Some(next.remove())
     }
@@ -83,18 +88,30 @@ impl ReplicatorLog {
         plant!(CutoffsForgottenAtStart, return);
         self.expiry.progress = Arc::clone(&self.writing.durable().expiry);
         self.expiry.uncommitted = in_segments;
+        // The earlier process has printed these warnings.
         self.commit_cutoffs();
         self.adopt_cutoffs_of_chunks();
     }
 
-    pub(super) fn commit_cutoffs(&mut self) {
+    /// Returns the warnings of unfinished operations that have expired with these cutoffs.
+    pub(super) fn commit_cutoffs(&mut self) -> Vec<LogStorageNotice> {
+        let mut warnings = Vec::new();
         let commit = self.commit.index;
         plant!(CutoffBeforeCommit, let commit = self.last().index);
-        while let Some(record) = self.expiry.uncommitted.commit_next(commit) {
+        while let Some((record, time)) = self.expiry.uncommitted.commit_next(commit) {
             self.raise_cutoffs(&record.cutoffs);
             self.expiry.retirement.committed(&record);
             self.expiry.reserve.request();
+            for unfinished in record.unfinished {
+                warnings.push(LogStorageNotice::UnfinishedExpired {
+                    node: self.config.node,
+                    through: record.cutoffs.get(&unfinished.prefix),
+                    unfinished,
+                    time,
+                });
+            }
         }
+        warnings
     }
 
     pub(super) fn tick_expiry(&mut self) {

@@ -39,6 +39,22 @@ impl ReplicatorLog {
         counts.max().unwrap_or(0)
     }
 
+    /// The pass rewrites only the chunks that end at or before this operation, because the executor may need the later operations.
+    pub fn allow_holes_through(&mut self, index: OperationIndex) {
+        self.expiry.holes_through = index;
+    }
+
+    /// The end of the chunks that the pass may want to rewrite, now or under the present rules; 0 if nothing expires.
+    pub fn expirable_through(&self) -> OperationIndex {
+        let sealed = self.sealed.map_or(OperationIndex(0), |sealed| sealed.last.index);
+        if self.expiry.retirement.has_rules() {
+            return sealed;
+        }
+        let highest = self.expiry.progress.cutoffs().highest().min(sealed);
+        let chunk = self.chunks.catalog().find(highest);
+        chunk.map_or(OperationIndex(0), |chunk| chunk.range.last)
+    }
+
     /// The ranges in which the chunks may still have expired operations.
     pub(in crate::log) fn unfinished_expiry(&self) -> impl Iterator<Item = ChunkRange> {
         let progress = &self.expiry.progress;
@@ -123,6 +139,9 @@ impl ReplicatorLog {
         let chunk = self.chunks.catalog().find(oldest)?.range;
         // A start removes a chunk that the state does not name.
         if chunk.last > self.writing.durable().before_segments().index {
+            return None;
+        }
+        if chunk.last > self.expiry.holes_through {
             return None;
         }
         let arrived = due().filter(|(_, next)| *next <= chunk.last);

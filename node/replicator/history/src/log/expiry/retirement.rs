@@ -31,6 +31,10 @@ impl PrefixRetirementTracker {
         }
     }
 
+    pub(super) fn has_rules(&self) -> bool {
+        !self.with_rule.is_empty()
+    }
+
     pub(super) fn tick(&mut self) {
         self.checks_since_change = self.checks_since_change.saturating_add(1);
     }

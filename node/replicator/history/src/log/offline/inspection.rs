@@ -1,6 +1,7 @@
 //! Reads the directory of a replicator without changing it.
 
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome};
@@ -74,7 +75,21 @@ impl<'a> OfflineReplicatorLog<'a> {
 
     /// Whether any operation has expired.
     pub fn has_cutoffs(&self) -> bool {
-        !self.log.expiry().cutoffs().is_empty()
+        !self.cutoffs().is_empty()
+    }
+
+    pub(crate) fn cutoffs(&self) -> &ExpiryCutoffs {
+        self.log.expiry().cutoffs()
+    }
+
+    /// Whether the replicator has promised its node to keep the history.
+    pub fn has_promised(&self) -> bool {
+        self.state.is_promised()
+    }
+
+    /// The last operation of the chunk that has this operation.
+    pub(crate) fn end_of_chunk(&self, index: OperationIndex) -> Option<OperationIndex> {
+        Some(self.log.chunks.catalog().find(index)?.range.last)
     }
 
     /// Reads all chunks, and returns those that are damaged or missing, the oldest first.
@@ -112,7 +127,7 @@ impl<'a> OfflineReplicatorLog<'a> {
     }
 
     /// Some operations from `first` up to `last`; none if `first` is outside the history, or if the read meets damage.
-    pub(super) fn read_intact(
+    pub(crate) fn read_intact(
         &mut self,
         first: OperationIndex,
         last: OperationIndex,

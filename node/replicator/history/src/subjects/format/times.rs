@@ -1,7 +1,7 @@
 //! The times of the operations of a leaf, so that a list of subjects need not read the log. Any of them may be unknown.
 //!
 //! They are a block directly before the leaf, whose checksum is followed by the length of its content (u16, little-endian). No node refers
-//! to it. So version 0.2.0 reads the file without noticing it, and in a file of that version no such block passes its checksum.
+//! to it. A file of version 0.2.0 has no times: there, no such block passes its checksum.
 //!
 //! The block has a varint for each entry of the leaf: 0 if the time is unknown, and otherwise 1 plus the zigzag encoding of the difference
 //! to the previous known time, or to 0.

@@ -73,7 +73,7 @@ async fn drain(cursor: &mut ReadCursor) -> Result<Vec<u64>, LogReadError> {
     let mut bytes = Vec::new();
     while !cursor.is_done() {
         match cursor.step().await? {
-            ReadCursorOutcome::Found(batch) => bytes.extend(batch.slices().flatten().copied()),
+            ReadCursorOutcome::Found(batch) => batch.for_each_slice(|slice| bytes.extend_from_slice(slice)),
             ReadCursorOutcome::NoMatch => {}
             ReadCursorOutcome::Idle => break,
         }

@@ -38,6 +38,7 @@ fn erasure_by_time_passes_an_expired_setting_and_ends_at_a_spared_one() {
     };
     let request = LateFiringsRequest {
         from: OperationIndex(4),
+        to: OperationIndex(10),
         erasure: OperationIndex(10),
     };
     let directory = tempfile::tempdir().unwrap();

@@ -61,8 +61,7 @@ impl MockLogState {
     fn position(&self, count: usize) -> OperationPosition {
         self.operations[..count]
             .last()
-            .map(LogOperation::position)
-            .unwrap_or_default()
+            .map_or_default(LogOperation::position)
     }
 }
 
@@ -397,7 +396,11 @@ fn inject_file_fault(directory: &Path, seen: &mut Vec<(PathBuf, Vec<u8>)>, rando
 #[test]
 fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
     let mut discarded = 0;
-    for seed in 0..6 {
+    // A fault needs a file, and how many the index has written before a crash depends on its threads.
+    for seed in 0..60 {
+        if seed >= 6 && discarded > 20 {
+            break;
+        }
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let directory = tempfile::tempdir().unwrap();
         let log = Arc::default();

@@ -340,7 +340,7 @@ fn a_page_among_many_subjects_or_behind_many_operations_reads_at_most_twice_the_
     }
 }
 
-/// Version 0.2.0 writes no times, and neither does this version if it knows none.
+/// A file of version 0.2.0 has no times, and neither has one whose writer knew none.
 #[test]
 fn a_file_without_times_has_the_same_subjects() {
     let [with, without] = [true, false].map(|has_times| file(10_000, 0, has_times));

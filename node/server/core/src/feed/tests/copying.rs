@@ -44,10 +44,13 @@ impl HistoryBackfillFixture {
     fn connect(&mut self) {
         self.feed.closed();
         self.feed.opened();
-        self.feed.position(ReplicatorPosition {
-            retain_all: true,
-            ..empty_position()
-        });
+        self.feed.position(
+            ReplicatorPosition {
+                cap: None,
+                ..empty_position()
+            },
+            true,
+        );
     }
 
     /// Returns the new requests, which go to the nodes 2 and 3.
@@ -234,4 +237,28 @@ fn a_hole_may_end_after_its_range_and_after_the_target() {
     assert_eq!(copier.fed, (1..=120).collect::<Vec<_>>());
     copier.confirm(120);
     assert!(copier.has_ended);
+}
+
+#[test]
+fn founder_that_has_missed_every_operation_skips_no_execution() {
+    for (has_joined, expected) in [(true, 100), (false, 0)] {
+        let mut copier = HistoryBackfillFixture::up_to(100);
+        let history = &ReplicatorSenderHistoryContext {
+            has_joined,
+            moved_after: Some(OperationPosition::default()),
+            awaited: Some(copier.target),
+            ..ReplicatorSenderHistoryContext::NONE
+        };
+        let steps = copier.feed.poll(ReplicatorSenderContext {
+            history,
+            ..view(&copier.log, OperationIndex(0))
+        });
+        let skipped = steps.iter().find_map(|step| match step {
+            ReplicatorSenderEffect::Send(ToReplicator::Start { new_member_after, .. }) => {
+                Some(new_member_after.0)
+            }
+            _ => None,
+        });
+        assert_eq!(skipped, Some(expected));
+    }
 }

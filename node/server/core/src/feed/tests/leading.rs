@@ -31,6 +31,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Repli
         wake_at: None,
         parking_version: 0,
         last_output: 0,
+        wanted_snapshot: OperationIndex(0),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the feed with a log in memory. The replicator is played by the test.
 
 mod copying;
+mod feature_level;
 mod feeding;
 mod leading;
 mod start;
@@ -12,6 +13,8 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
 use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
+use raftlog_replicate_log::RetentionCap;
+
 use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
@@ -85,8 +88,8 @@ fn cluster(raw: u64) -> ClusterId {
 /// The position of a replicator that has executed all operations that it knows to be committed.
 fn position(last: OperationPosition, commit: OperationPosition) -> ReplicatorPosition {
     ReplicatorPosition {
-        has_promised: false,
-        directory_level: None,
+        base: OperationPosition::default(),
+        directory_level: FeatureLevel::ATTRIBUTES,
         cluster_id: Some(cluster(1)),
         member_id: None,
         first_index: OperationIndex(1),
@@ -96,10 +99,10 @@ fn position(last: OperationPosition, commit: OperationPosition) -> ReplicatorPos
         needs_state: false,
         on_leader: false,
         client_port: 0,
-        feature_level: FeatureLevel::LATEST,
         executes_all: false,
         awaits_snapshot: false,
-        retain_all: false,
+        lacking_operation: None,
+        cap: Some(RetentionCap::default()),
     }
 }
 
@@ -111,7 +114,7 @@ fn empty_position() -> ReplicatorPosition {
 fn connected(position: ReplicatorPosition) -> NodeToReplicatorSender {
     let mut feed = NodeToReplicatorSender::new(cluster(1));
     feed.opened();
-    feed.position(position);
+    feed.position(position, position.cap.is_none());
     feed
 }
 

@@ -114,6 +114,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
             commit: OperationIndex(5),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         });
         assert_eq!(steps.first(), Some(&start), "{name}");
     }
@@ -139,10 +140,13 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     feed.state_read(Some(Bytes::from_static(b"1234")));
     feed.poll(view_with_snapshot);
     feed.restore_taken();
-    feed.position(position(
-        operation_at(&log, OperationIndex(5)),
-        operation_at(&log, OperationIndex(5)),
-    ));
+    feed.position(
+        position(
+            operation_at(&log, OperationIndex(5)),
+            operation_at(&log, OperationIndex(5)),
+        ),
+        false,
+    );
     let action = start_action(&feed.poll(view_with_snapshot));
     assert_eq!(
         action,
@@ -275,6 +279,7 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
+            new_member_after: OperationIndex(0),
         })]
     );
     assert_eq!(feed.waits_for(), Some(OperationIndex(3)));
@@ -311,6 +316,24 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
         commit: OperationIndex(5),
         attributes_from: OperationIndex(0),
         snapshot_follows: false,
+        new_member_after: OperationIndex(0),
     });
     assert_eq!(steps.first(), Some(&start));
+}
+
+#[test]
+fn replicator_that_was_told_that_no_snapshot_follows_gets_none() {
+    let caught_up = log(5);
+    let last = operation_at(&caught_up, OperationIndex(5));
+    let ahead = ReplicatorPosition {
+        awaits_snapshot: true,
+        executed: OperationPosition::default(),
+        ..position(last, last)
+    };
+    let (mut feed, steps) = started(ahead, &log(2), OperationIndex(2));
+    let wait = ReplicatorStartAction::WaitUntil(OperationIndex(5));
+    assert_eq!(start_action(&steps), Some(wait));
+    let steps = feed.poll(view_with_snapshot(&caught_up, 5));
+    let resume = ReplicatorStartAction::ResumeFrom(OperationIndex(6));
+    assert_eq!(start_action(&steps), Some(resume));
 }

@@ -22,6 +22,8 @@ pub(crate) struct SnapshotBuilderContext<'a> {
     pub(crate) is_needed: bool,
     /// The newest snapshot was taken before a state machine was added, and has none of its state. So the next snapshot is due at once.
     pub(crate) lacks_state: bool,
+    /// Expiry waits for a newer snapshot of the state machine, so that is due at once.
+    pub(crate) is_for_expiry: bool,
     /// The replicator keeps all operations, so the log is a second, uncompressed copy of them.
     pub(crate) moves_history: bool,
     /// An erasure waits for a snapshot that covers this entry.
@@ -51,6 +53,7 @@ impl<'a> SnapshotBuilderContext<'a> {
             only_requested: false,
             is_needed: false,
             lacks_state: false,
+            is_for_expiry: false,
             moves_history: false,
             entry_to_erase: None,
         }

@@ -124,6 +124,7 @@ mod tests {
                 executed: Some(OperationIndex(executed)),
                 only_requested: false,
                 lacks_state: false,
+                is_for_expiry: false,
                 is_needed: false,
                 entry_to_erase: None,
             };

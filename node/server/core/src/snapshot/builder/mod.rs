@@ -46,6 +46,8 @@ use writer::SnapshotWriter;
 const APPLY_BYTES: usize = 256 << 10;
 /// After a failed attempt, the next attempt waits this long.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// A snapshot for expiry waits this many times as long as the last snapshot took, so that a large state is not copied all the time.
+const REST_FACTOR: u32 = 10;
 
 /// Why an attempt failed when the store rejected the snapshot.
 const DISPLACED: &str = "another snapshot took its place";
@@ -70,6 +72,8 @@ pub(crate) struct SnapshotBuilder {
     last_state_request: u64,
     /// After a failed attempt, the next attempt starts at this time at the earliest.
     not_before: Option<MonotonicTime>,
+    /// See [`REST_FACTOR`].
+    rests_until: MonotonicTime,
     requests: SnapshotRequestQueue,
     failures: SnapshotFailureTracker,
     recent: RecentSnapshotCache,
@@ -118,6 +122,7 @@ impl SnapshotBuilder {
             state: SnapshotBuilderState::Idle,
             last_state_request: 0,
             not_before: None,
+            rests_until: MonotonicTime::default(),
             requests: SnapshotRequestQueue::default(),
             failures: SnapshotFailureTracker::default(),
             recent,
@@ -178,6 +183,11 @@ impl SnapshotBuilder {
     /// The builder still needs the entries after this entry from the log.
     pub(crate) fn applied_through(&self) -> LogIndex {
         self.applied_through
+    }
+
+    /// Whether a snapshot for expiry may begin.
+    pub(crate) fn has_rested(&self, now: MonotonicTime) -> bool {
+        now >= self.rests_until
     }
 
     pub(crate) fn deadline(&self) -> MonotonicTime {
@@ -273,8 +283,8 @@ impl SnapshotBuilder {
         let is_for_erasure = health
             .entry_to_erase
             .is_some_and(|entry| newest < entry && entry <= last);
-        entries > 0
-            && (is_requested || (is_due || is_for_erasure || health.lacks_state) && !health.only_requested)
+        let has_reason = is_due || is_for_erasure || health.is_for_expiry || health.lacks_state;
+        entries > 0 && (is_requested || has_reason && !health.only_requested)
     }
 
     /// Takes the entries of a [`SnapshotBuilderEffect::Read`] from `log`.
@@ -485,10 +495,11 @@ impl SnapshotBuilder {
         let SnapshotBuilderState::Writing(writer) = &self.state else {
             return None;
         };
-        let saved = writer.saved(index, now)?;
+        let (operation, took) = writer.saved(index, now)?;
+        self.rests_until = now + took.saturating_mul(REST_FACTOR);
         self.state = SnapshotBuilderState::Idle;
         self.failures = SnapshotFailureTracker::default();
-        Some(saved)
+        Some((operation, took))
     }
 
     /// The stream to the replicator ended. A snapshot whose state is complete is still finished.

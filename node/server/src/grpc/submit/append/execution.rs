@@ -4,12 +4,12 @@ use bytes::Bytes;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use tokio::sync::oneshot::Receiver;
-use tokio::time::Instant;
 use tonic::Status;
 
 use super::fail;
 use crate::grpc::operation::invalid;
 use crate::grpc::operations::OperationsService;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
 use crate::replicator::results::OperationExecutionOutcome;
 
@@ -50,7 +50,7 @@ impl OperationsService {
         &self,
         outcomes: &mut [v1::SubmissionOutcome],
         counts: &[usize],
-        deadline: Option<Instant>,
+        origin: &RequestCallerInfo,
     ) {
         let committed = outcomes
             .iter_mut()
@@ -66,7 +66,7 @@ impl OperationsService {
                 batch.push((self.request_results(outcome, count), outcome));
             }
             for (awaited, outcome) in batch {
-                if let Err(status) = self.take_results(outcome, awaited, &mut space, deadline).await {
+                if let Err(status) = self.take_results(outcome, awaited, &mut space, origin).await {
                     fail(outcome, &status);
                 }
             }
@@ -94,12 +94,12 @@ impl OperationsService {
         outcome: &mut v1::SubmissionOutcome,
         awaited: PendingExecutionResults,
         space: &mut usize,
-        deadline: Option<Instant>,
+        origin: &RequestCallerInfo,
     ) -> Result<(), Status> {
         let mut results = Vec::with_capacity(awaited.len());
         let mut first_not_executed = None;
         for (index, result) in awaited {
-            let executed = self.await_result(index, result, deadline).await?;
+            let executed = self.await_result(index, result, origin).await?;
             // Without the comparison, only the first operation is known to be this client's. The results of the others stay hidden.
             let is_own = !outcome.not_compared || results.is_empty();
             let OperationExecutionOutcome {

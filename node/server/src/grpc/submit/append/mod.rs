@@ -8,11 +8,9 @@ mod key;
 pub(crate) mod schedules;
 
 use raftlog_access::PrefixAccessLimits;
-use raftlog_application::attributes::{HEADERS_MAX, LEGACY_HEADERS_MAX};
 use raftlog_core::ProposalRejection;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::FeatureLevel;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
@@ -28,7 +26,6 @@ use schedules::{ScheduleSubmissionTracker, has_schedule};
 impl AppendRpcRequest for v1::AppendRequest {
     type Response = v1::AppendResponse;
     const METHOD: &'static str = "Append";
-    const NEEDS_ATTRIBUTES: bool = true;
 
     fn check(&mut self) -> Result<(usize, usize), Status> {
         Ok((self.submissions.len(), checks::request(self)?))
@@ -48,20 +45,6 @@ impl AppendRpcRequest for v1::AppendRequest {
             fail(&mut outcome, &status);
             // The response may come from another node, so its number of outcomes is not trusted.
             response.outcomes.insert(at.min(response.outcomes.len()), outcome);
-        }
-    }
-
-    fn level(&self) -> Option<FeatureLevel> {
-        let has_many_headers = |submission: &v1::AppendSubmission| {
-            let mut counts = submission.operations.iter().map(|it| it.headers.len());
-            counts.any(|count| count > LEGACY_HEADERS_MAX && count <= HEADERS_MAX)
-        };
-        if self.submissions.iter().all(has_schedule) {
-            Some(FeatureLevel::EXPIRY)
-        } else if self.submissions.iter().all(has_many_headers) {
-            Some(FeatureLevel::MORE_HEADERS)
-        } else {
-            Some(FeatureLevel::ATTRIBUTES)
         }
     }
 
@@ -133,7 +116,7 @@ impl AppendRpcRequest for v1::AppendRequest {
             Box::pin(tracker.finish(&mut outcomes, service, origin.execution_deadline())).await;
         }
         if let Some(counts) = counts {
-            Box::pin(service.add_results(&mut outcomes, &counts, origin.execution_deadline())).await;
+            Box::pin(service.add_results(&mut outcomes, &counts, origin)).await;
         }
         service.metrics.observe_outcomes(&outcomes);
         Ok(v1::AppendResponse {
@@ -155,11 +138,7 @@ impl AppendRpcRequest for v1::AppendRequest {
 fn unless_all_rejected(results: ProposalResults) -> Result<ProposalResults, ProposalRejection> {
     match results.first() {
         Some(
-            first @ Err(
-                rejected @ (ProposalRejection::NotLeader { .. }
-                | ProposalRejection::FeatureUnavailable(..)
-                | ProposalRejection::ForeignSession),
-            ),
+            first @ Err(rejected @ (ProposalRejection::NotLeader { .. } | ProposalRejection::ForeignSession)),
         ) if results.iter().all(|result| result == first) => Err(rejected.clone()),
         _ => Ok(results),
     }

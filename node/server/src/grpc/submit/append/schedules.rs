@@ -1,10 +1,10 @@
-//! The further steps of a request that sets or cancels schedules: the check for an event store before it is proposed, and the fields
+//! The further steps of a request that sets or cancels schedules: the check of the members' settings before it is proposed, and the fields
 //! `due_time_micros` and `cancelled` after the commit.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_core::{EventStoreObstacle, NodeCoreStatus, NodeInput, Proposal};
+use raftlog_core::{FeatureObstacle, NodeCoreStatus, NodeInput, Proposal};
 use raftlog_proto::{error, reason, v1};
 use raftlog_replicate_log::history_requests::{SCHEDULE_OUTCOMES_MAX, ScheduleOutcomesRequest};
 use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, SCHEDULES_SUPPORTED, ScheduleTime, ScheduleUse};
@@ -16,7 +16,6 @@ use super::checks::SubmissionValidator;
 use super::fail;
 use crate::grpc::limits::{MemoryReservation, RequestMemoryLimits};
 use crate::grpc::operations::OperationsService;
-use crate::grpc::rejection::{self, SCHEDULE_FEATURE};
 use crate::handle::NodeCoreHandle;
 use crate::replicator::member_history::HistoryRequestRouter;
 
@@ -43,10 +42,10 @@ enum SubmissionScheduleKind {
     Other,
 }
 
-/// The response of a cluster that is no event store.
+/// The response of a cluster that takes no schedules.
 struct ScheduleUseRejection {
     status: Status,
-    /// The log has used the gate, so it may have schedules from its time as an event store. They still fire unless they are cancelled.
+    /// The log may have schedules from an earlier time. They still fire unless they are cancelled.
     allows_cancelling: bool,
 }
 
@@ -55,14 +54,17 @@ pub(super) struct ScheduleSubmissionTracker {
     rejection: Option<ScheduleUseRejection>,
     /// In the order of the submissions.
     kinds: Vec<SubmissionScheduleKind>,
+    /// The end of the log before the request. A submission with an index up to here is a repeat.
+    last_index: u64,
 }
 
 impl ScheduleSubmissionTracker {
     /// It is boxed, so that the futures of requests without schedules stay small.
     pub(super) async fn begin(core: &NodeCoreHandle) -> Box<Self> {
         Box::new(Self {
-            rejection: check_event_store(core).await,
+            rejection: check_members(core).await,
             kinds: Vec::new(),
+            last_index: core.published().last_index.0,
         })
     }
 
@@ -118,7 +120,12 @@ impl ScheduleSubmissionTracker {
                 .read(ScheduleOutcomesRequest { indexes });
             let found = timeout_at(deadline, reading).await.unwrap_or_default();
             for (position, outcome) in chunk.iter_mut().enumerate() {
-                complete_from_replicator(outcome, found.get(position).copied());
+                match found.get(position) {
+                    Some(found) if found.may_have_changed && outcome.first_index <= self.last_index => {
+                        fail_as_forgotten(outcome);
+                    }
+                    found => complete_from_replicator(outcome, found.copied()),
+                }
             }
         }
     }
@@ -132,7 +139,9 @@ impl ScheduleSubmissionTracker {
         for (outcome, kind) in outcomes.iter_mut().zip(&self.kinds) {
             match (*kind, outcome.error_reason.as_str()) {
                 // A duplicate in a session may have no time.
-                (SubmissionScheduleKind::SingleSetting(time), "") if outcome.time_micros > 0 => {
+                (SubmissionScheduleKind::SingleSetting(time), "")
+                    if outcome.time_micros > 0 || matches!(time, ScheduleTime::AtMicros(_)) =>
+                {
                     outcome.due_time_micros = time.due_micros(outcome.time_micros);
                 }
                 (
@@ -192,9 +201,22 @@ fn complete_from_replicator(
     );
 }
 
-/// Returns `None` in an event store, where the core checks the gate.
-async fn check_event_store(core: &NodeCoreHandle) -> Option<ScheduleUseRejection> {
-    core.published().event_store_obstacle?;
+/// A repeat must not contradict the first response.
+fn fail_as_forgotten(outcome: &mut v1::SubmissionOutcome) {
+    let index = std::mem::take(outcome).first_index;
+    let message = format!(
+        "the request repeats operation {index}, which has taken effect, but its response is forgotten, because operations of the schedule \
+         have expired or were erased since: do not repeat it, and read the subject to see whether the schedule has fired"
+    );
+    fail(
+        outcome,
+        &error::status(Code::FailedPrecondition, reason::SEQUENCE_FORGOTTEN, message),
+    );
+}
+
+/// Returns `None` if the cluster takes schedules.
+async fn check_members(core: &NodeCoreHandle) -> Option<ScheduleUseRejection> {
+    core.published().schedule_obstacle?;
     let mut published = core.watch();
     let reported = async { published.wait_for(|status| !expects_report(status)).await.is_ok() };
     // The status decides, however the wait ends.
@@ -202,36 +224,26 @@ async fn check_event_store(core: &NodeCoreHandle) -> Option<ScheduleUseRejection
     let status = core.status().await;
     Some(ScheduleUseRejection {
         status: obstacle_error(&status)?,
-        allows_cancelling: status.rejects_old_archivers,
+        allows_cancelling: status.may_have_schedules,
     })
 }
 
 fn obstacle_error(status: &NodeCoreStatus) -> Option<Status> {
-    let obstacle = status.event_store_obstacle?;
-    if let Some(blocker) = &status.feature_gate_blocker
-        && status.feature_level_blocker.is_some()
-        && !status.is_bootstrapping
-    {
-        return Some(rejection::gate_closed(
-            SCHEDULE_FEATURE,
-            blocker,
-            status.feature_level_blocker,
-        ));
-    }
+    let obstacle = status.schedule_obstacle?;
     let (code, why) = match obstacle {
-        EventStoreObstacle::DropsOperations(_) | EventStoreObstacle::HasExecutor(_) => {
-            (Code::FailedPrecondition, reason::NOT_APPLICABLE)
-        }
-        EventStoreObstacle::NotReported(_) => (Code::Unavailable, reason::NOT_APPENDED),
+        FeatureObstacle::HasCap(_)
+        | FeatureObstacle::EarlierVersionDrops(_)
+        | FeatureObstacle::ExecutorKeepsData(_)
+        | FeatureObstacle::EarlierVersionHasExecutor(_) => (Code::FailedPrecondition, reason::NOT_APPLICABLE),
+        FeatureObstacle::LevelTooLow { .. } => (Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE),
+        FeatureObstacle::NotReported(_) => (Code::Unavailable, reason::NOT_APPENDED),
     };
-    Some(error::status(code, why, obstacle.message(SCHEDULE_FEATURE)))
+    Some(error::status(code, why, obstacle.message("scheduling")))
 }
 
 fn expects_report(status: &NodeCoreStatus) -> bool {
-    matches!(
-        status.event_store_obstacle,
-        Some(EventStoreObstacle::NotReported(_))
-    ) && (status.replicator.connected || status.is_bootstrapping)
+    matches!(status.schedule_obstacle, Some(FeatureObstacle::NotReported(_)))
+        && (status.replicator.connected || status.lacks_served_level)
 }
 
 /// Asks this node's replicator for the outcomes of committed settings and cancellations.
@@ -287,6 +299,7 @@ mod tests {
         let mut tracker = ScheduleSubmissionTracker {
             rejection,
             kinds: Vec::new(),
+            last_index: 0,
         };
         let mut validator = SubmissionValidator::default();
         let mut outcomes = Vec::new();
@@ -339,9 +352,13 @@ mod tests {
     }
 
     #[test]
-    fn cancelling_needs_an_event_store_unless_the_log_may_have_schedules() {
+    fn cancelling_is_refused_like_setting_unless_the_log_may_have_schedules() {
         for (allows_cancelling, expected) in [(true, ""), (false, reason::NOT_APPLICABLE)] {
-            let status = error::status(Code::FailedPrecondition, reason::NOT_APPLICABLE, "no event store");
+            let status = error::status(
+                Code::FailedPrecondition,
+                reason::NOT_APPLICABLE,
+                "a member has a cap",
+            );
             let rejection = ScheduleUseRejection {
                 status,
                 allows_cancelling,

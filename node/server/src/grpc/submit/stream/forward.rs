@@ -122,7 +122,6 @@ async fn send(
                 Ok(slot) = pieces.reserve(), if !gathered.is_empty() => slot.send(take(&mut gathered).into()),
             }
         };
-        // A leader of an earlier version would ignore the header.
         next = arrived
             .map(|arrived| arrived.and_then(|next| without_header(&next.0).map(|()| next)))
             .transpose();

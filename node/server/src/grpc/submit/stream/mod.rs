@@ -436,9 +436,7 @@ impl LeaderAppendStreamHandler<'_> {
             .filter(|(_, result)| result.is_some() || outcomes.may_park)
             .collect();
         for (index, result) in awaited {
-            let outcome = service
-                .await_result(index, result, self.permit.origin.execution_deadline())
-                .await;
+            let outcome = service.await_result(index, result, self.permit.origin).await;
             let outcome = outcome.map_err(|status| (index, status))?;
             service
                 .check_not_parked(index, &outcome)
@@ -471,10 +469,16 @@ impl LeaderAppendStreamHandler<'_> {
             if let Ok(executed) = tokio::time::timeout_at(wait_until, &mut executed).await {
                 return executed;
             }
+            let redaction = service.redaction_for(self.permit.origin);
             if self.permit.origin.execution_deadline() == Some(wait_until) {
                 let name = &service.config.replicator_name;
                 let replicator = &service.core.published().replicator;
-                return Err(rejection::not_executed_in_time(ready.highest, name, replicator));
+                return Err(rejection::not_executed_in_time(
+                    ready.highest,
+                    name,
+                    replicator,
+                    redaction,
+                ));
             }
             answers.take_arrived();
             let replicator = &service.core.published().replicator;
@@ -483,6 +487,7 @@ impl LeaderAppendStreamHandler<'_> {
                 not_executed_because: rejection::execution_blocker(
                     &service.config.replicator_name,
                     replicator,
+                    redaction,
                 ),
                 ..self.response(ready.term)
             };

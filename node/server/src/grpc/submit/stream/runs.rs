@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(reorder.committed_from(&ready), [run(10, 3)], "3 is missing");
         reorder.insert(AppendStreamResults {
             position: 3,
-            results: smallvec::smallvec![Err(ProposalRejection::LeadershipLost)],
+            results: [Err(ProposalRejection::LeadershipLost)].into(),
         });
         assert_eq!(reorder.committed_from(&ready), [run(10, 3)], "3 has failed");
         let ready = reorder.take_ready();

@@ -256,7 +256,7 @@ pub(crate) fn payload(head: &WalBatchHeader, encoded: &[u8]) -> Option<Bytes> {
     let encoded = encoded.get(..head.encoded_bytes())?;
     let length = usize::try_from(head.payload_bytes).expect("32 bits fit a usize");
     let mut payload = Vec::with_capacity(encoded.len());
-    for (number, sector) in encoded.chunks_exact(SECTOR).enumerate() {
+    for (number, sector) in encoded.as_chunks::<SECTOR>().0.iter().enumerate() {
         if stamp(sector) != Some((number == 0, head.link.sequence)) {
             return None;
         }

@@ -94,7 +94,7 @@ fn a_map_never_returns_a_record_that_was_replaced() {
         }
         append(
             &mut wal,
-            Some(500).filter(|_| !is_truncated_first),
+            (!is_truncated_first).then_some(500),
             records(500..=1_000, 2),
         );
         let expected = [records(498..=499, 1), records(500..=501, 2)].concat();

@@ -7,7 +7,7 @@ use super::{BatchableSubmission, Content};
 use crate::{
     append::{AppendError, Appended, operation_bytes, outcome},
     client::{WaitFor, wire_wait_for},
-    connection::GrpcConnection,
+    connection::{GrpcConnection, operations},
 };
 
 /// Added for each header, so that a message is full before it has [`raftlog_proto::APPEND_HEADERS_MAX`] of them.
@@ -55,7 +55,7 @@ impl BatchableSubmission for AppendSubmission {
         channel: GrpcConnection,
         request: Request<AppendRequest>,
     ) -> Result<Response<AppendResponse>, Status> {
-        outcome::request(channel, request).await
+        operations(channel).append(request).await
     }
 
     fn leader_address(response: &AppendResponse) -> &str {

@@ -38,7 +38,7 @@ const ACCUMULATE_YIELDS_MAX: usize = 16;
 const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// If the session cannot be opened, submissions are sent by themselves for this time.
 const UNOPENED_FOR: Duration = Duration::from_secs(2);
-/// A server that does not support shared messages is tried again after this time: it may have been upgraded.
+/// If a proxy does not pass shared messages, they are tried again after this time: it may have got a route for them.
 const UNSUPPORTED_FOR: Duration = Duration::from_mins(1);
 
 /// The task of a message. If its runtime ends, submissions do not wait for it.

@@ -531,7 +531,7 @@ impl TenantIsolationTestClient {
         let expected: &[u16] = if is_of_others {
             &[403]
         } else if route == "PUT /v1/schedules" {
-            // This cluster is no event store.
+            // The cap excludes schedules.
             &[403, 409]
         } else if route == "DELETE /v1/schedules" {
             // It takes cancellations only once its log has used the feature gate.

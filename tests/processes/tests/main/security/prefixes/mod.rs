@@ -121,7 +121,11 @@ fn raftctl_arguments(at: ServiceAddress, certificates: &TestCertificates, rest: 
 
 #[test_support::test]
 async fn tenants_share_a_log() {
-    let (mut cluster, certificates, _directory) = prepare(3, RULES).await;
+    // An import warns of the cap.
+    let options = TestClusterConfig::with_timings("3s..4s", "100ms")
+        .of(3)
+        .with_cap();
+    let (mut cluster, certificates, _directory) = prepare_with(options, RULES).await;
     let issuer = MockTokenIssuer::create();
     for node in cluster.numbers() {
         for data in [
@@ -173,6 +177,15 @@ async fn tenants_share_a_log() {
 async fn tenant_continues_an_import(at: ServiceAddress, certificates: &TestCertificates) {
     let command = "--cert=DIR/client-acme.crt --key=DIR/client-acme.key import -";
     let arguments = raftctl_arguments(at, certificates, command);
+    // The subject that it may only read is beyond the first submission.
+    let line = |subject: &str| json!({"subject": subject, "data": "old"}).to_string() + "\n";
+    let input = line("acme/many").repeat(1_100) + &line("prices/9");
+    let refused = process::run(binaries::path("raftctl"), &arguments, input.as_bytes()).await;
+    let said = refused.stderr.concat();
+    assert!(
+        refused.code != 0 && said.contains("[prices/]") && !said.contains("has reached line"),
+        "{said}"
+    );
     for (lines, counts) in [(2, ", 0 already"), (4, ", 2 already")] {
         let line =
             |number: u32| json!({"subject": format!("acme/{number}"), "data": "old"}).to_string() + "\n";

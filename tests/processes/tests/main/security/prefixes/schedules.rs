@@ -24,10 +24,7 @@ const SCHEDULE: &str = "/v1/schedules?subject=acme/1&name=hush";
 
 #[test_support::test]
 async fn tenants_see_set_and_cancel_only_their_own_schedules() {
-    let mut options = TestClusterConfig::quick()
-        .of(1)
-        .with_node_flags(&["--retain-all"]);
-    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    let options = TestClusterConfig::quick().of(1);
     let (mut cluster, certificates, _directory) = prepare_with(options, RULES).await;
     cluster.start_all();
     cluster.wait_until_ready().await;

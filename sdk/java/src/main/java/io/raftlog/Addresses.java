@@ -1,7 +1,5 @@
 package io.raftlog;
 
-import java.net.URI;
-import java.net.URISyntaxException;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -12,7 +10,6 @@ import java.util.stream.Stream;
 final class Addresses {
   private static final Pattern RANGE = Pattern.compile("(.*):(\\d{1,5})\\.\\.(\\d{1,5})");
   private static final int RANGE_MAX = 256;
-  private static final int PORT_MAX = 65_535;
 
   private Addresses() {}
 
@@ -40,24 +37,13 @@ final class Addresses {
   }
 
   private static String toBase(String url) {
-    URI uri;
-    try {
-      uri = new URI(url);
-    } catch (URISyntaxException mayQuotePassword) {
-      throw invalid();
-    }
-    boolean isHttp = "http".equals(uri.getScheme()) || "https".equals(uri.getScheme());
-    boolean isPlain =
-        uri.getUserInfo() == null && uri.getQuery() == null && uri.getFragment() == null;
-    if (!isHttp || !isPlain || uri.getHost() == null || uri.getPort() > PORT_MAX) {
-      throw invalid();
-    }
+    Origin.parse(url).orElseThrow(Addresses::invalid);
     return url.replaceFirst("/$", "");
   }
 
   private static IllegalArgumentException invalid() {
     return new IllegalArgumentException(
         "an address is invalid: give HOST:PORT, HOST:PORT..PORT, or a URL without a user and a"
-            + " query; Java allows no underscore in a host");
+            + " query");
   }
 }

@@ -26,10 +26,10 @@ final class AppendCall {
   }
 
   <T> T run(Function<Json, T> decode) {
-    Deadline deadline = Deadline.after(cluster.timeout());
-    Request request = toRequest(traces.attach(cluster, append.operations));
+    Request request = toRequest(traces.attach(append.operations));
     try {
-      return cluster.call(request, deadline.left(), decode.compose(this::checkExecuted), attempts);
+      return cluster.call(
+          request, cluster.timeout(), decode.compose(this::checkExecuted), attempts);
     } catch (RaftlogException error) {
       throw withOutcome(error);
     }
@@ -78,6 +78,6 @@ final class AppendCall {
     boolean isUnknown = attempts.isUncertain && !error.reason().equals("IDEMPOTENCY_KEY_REUSED");
     var outcome =
         isUnknown ? AppendException.Outcome.UNKNOWN : AppendException.Outcome.NOT_APPENDED;
-    return new AppendException(Schedules.explainRejection(append, error), outcome, key);
+    return new AppendException(error, outcome, key);
   }
 }

@@ -3,6 +3,7 @@ package io.raftlog;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.Map;
 import java.util.Set;
@@ -14,7 +15,7 @@ class Attempts {
 
   final Cluster cluster;
 
-  /** The last failure with a reason says more than a later timeout. */
+  /** The last failure with a reason, or else of a handshake, says more than a later timeout. */
   Failure best;
 
   /** One of the attempts may have taken effect. */
@@ -25,6 +26,9 @@ class Attempts {
 
   /** By address, the end of its Retry-After. */
   private final Map<String, Deadline> heldUntil;
+
+  /** The nodes whose last attempt has failed because the two sides disagree about TLS. */
+  private final Set<String> mismatched = new HashSet<>();
 
   private long count;
   private Duration backoff = FIRST_DELAY;
@@ -83,15 +87,20 @@ class Attempts {
     if (failure.isExpired()) {
       throw failure.toException(action);
     }
-    if (best == null || best.reason().isEmpty() || !failure.reason().isEmpty()) {
+    if (best == null || failure.weight() >= best.weight()) {
       best = failure;
+    }
+    if (failure.isTlsMismatch) {
+      mismatched.add(address);
+    } else {
+      mismatched.remove(address);
     }
     if (!failure.retryAfter.isZero()) {
       heldUntil.put(address, Deadline.after(failure.retryAfter));
     }
     if (failure.reason().equals("OUT_OF_RANGE") && failure.status() == 410) {
       ruleOut(action, address, failure);
-    } else if (failure.isFinal) {
+    } else if (failure.isFinal || mismatched.size() == cluster.addresses().size()) {
       throw failure.toException(action);
     }
     cluster.leave(address);

@@ -94,10 +94,6 @@ final class Cluster {
     return callRaw(request, limit, decode.compose(Response::json), attempts);
   }
 
-  long featureLevel() {
-    return call(Request.get("get the status", "/v1/status"), json -> json.number("feature_level"));
-  }
-
   /** Repeats a request until a node serves or rejects it. The decoder may fail an attempt. */
   <T> T callRaw(Request request, Duration limit, Function<Response, T> decode, Attempts attempts) {
     try {

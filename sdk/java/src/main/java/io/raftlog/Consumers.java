@@ -4,7 +4,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.function.Function;
 import java.util.stream.LongStream;
 
 /**
@@ -16,9 +15,6 @@ import java.util.stream.LongStream;
 public final class Consumers {
   private static final String PATH = "/v1/consumers";
 
-  /** Pauses, redeliveries and questions about a subject need this feature level. */
-  private static final int STEERING_LEVEL = 5;
-
   private record QueuePage(List<OpenQueue> queues, boolean hasMore) {}
 
   private final Cluster cluster;
@@ -29,7 +25,7 @@ public final class Consumers {
 
   /** Creates a consumer, or changes its settings. A worker does this by itself. */
   public ConsumerStatus declare(String name, ConsumerSettings settings) {
-    return new ConsumerDeclaration(name, settings.fields).send(cluster, this::status);
+    return status(new ConsumerDeclaration(name, settings.fields).toRequest());
   }
 
   /** Returns a consumer, or fails with the reason {@code NO_SUCH_CONSUMER}. */
@@ -49,12 +45,8 @@ public final class Consumers {
     Request request =
         Request.get("list the consumers of a subject", PATH)
             .query("subject", Objects.requireNonNull(subject, "subject"));
-    List<Json> found = steer(request, json -> json.list("consumers"));
-    // A leader of version 0.3.0 ignores the subject.
-    if (!found.stream().allMatch(json -> json.has("queue"))) {
-      throw unavailable(request.action());
-    }
-    return found.stream().map(SubjectProgress::new).toList();
+    return cluster.call(
+        request, json -> json.list("consumers").stream().map(SubjectProgress::new).toList());
   }
 
   /** Deletes a consumer, which ends its workers, or fails with {@code NO_SUCH_CONSUMER}. */
@@ -78,12 +70,12 @@ public final class Consumers {
 
   /** Gives no new leases until {@link #resume}. Running leases finish. */
   public ConsumerStatus pause(String name) {
-    return steer(command("pause", name, "/pause"), ConsumerStatus::new);
+    return status(command("pause", name, "/pause"));
   }
 
   /** Ends a pause. A declaration does not end it. */
   public ConsumerStatus resume(String name) {
-    return steer(command("resume", name, "/resume"), ConsumerStatus::new);
+    return status(command("resume", name, "/resume"));
   }
 
   /**
@@ -91,7 +83,7 @@ public final class Consumers {
    * still to come.
    */
   public long redeliver(String name, String subject, long from) {
-    return steer(
+    return cluster.call(
         command("redeliver to", name, "/redeliver").json(Map.of("subject", subject, "from", from)),
         Consumers::count);
   }
@@ -173,40 +165,8 @@ public final class Consumers {
       if (!page.hasMore() || page.queues().isEmpty()) {
         return List.copyOf(queues);
       }
-      next = first.query("after", queues.get(queues.size() - 1).index());
+      next = first.query("after", queues.getLast().index());
     }
-  }
-
-  private <T> T steer(Request request, Function<Json, T> decode) {
-    try {
-      return cluster.call(request, decode);
-    } catch (RaftlogException rejection) {
-      throw featureLevelAfter(cluster, rejection) < STEERING_LEVEL
-          ? unavailable(request.action())
-          : rejection;
-    }
-  }
-
-  /**
-   * An earlier version rejects an unknown path or field like any invalid request, so only its level
-   * tells. Throws the rejection if the level cannot explain it.
-   */
-  static long featureLevelAfter(Cluster cluster, RaftlogException rejection) {
-    if (!rejection.reason().equals("INVALID_REQUEST")) {
-      throw rejection;
-    }
-    try {
-      return cluster.featureLevel();
-    } catch (RaftlogException unknown) {
-      rejection.addSuppressed(unknown);
-      throw rejection;
-    }
-  }
-
-  static RaftlogException unavailable(String action) {
-    return new RaftlogException(
-        "cannot " + action + ": the cluster lacks this feature: upgrade all members",
-        "FEATURE_UNAVAILABLE");
   }
 
   static Request command(String verb, String name, String subpath) {

@@ -9,7 +9,6 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Function;
 import java.util.function.Supplier;
 
@@ -18,7 +17,6 @@ final class CredentialFiles<T> implements Supplier<T> {
   private final List<Path> files;
   private final Function<Map<Path, String>, T> decode;
   private final System.Logger logger;
-  private final ReentrantLock lock = new ReentrantLock();
   private Map<Path, String> seen;
   private T credential;
   private boolean hasWarned;
@@ -37,14 +35,9 @@ final class CredentialFiles<T> implements Supplier<T> {
   }
 
   @Override
-  public T get() {
-    lock.lock();
-    try {
-      reload();
-      return credential;
-    } finally {
-      lock.unlock();
-    }
+  public synchronized T get() {
+    reload();
+    return credential;
   }
 
   private void reload() {
@@ -82,6 +75,11 @@ final class CredentialFiles<T> implements Supplier<T> {
       boolean isUtf16 = bytes.length > 0 && bytes[0] == (byte) 0xff;
       return new String(bytes, isUtf16 ? UTF_16LE : UTF_8).replace("\ufeff", "");
     } catch (IOException error) {
+      // The JDK's error quotes the path.
+      if (file.toString().contains("-----BEGIN") || file.toString().startsWith("eyJ")) {
+        throw new IllegalArgumentException(
+            "a key, certificate or token was given in place of a file name");
+      }
       throw new IllegalArgumentException(
           "cannot read " + file + ": check its path and permissions", error);
     }

@@ -9,6 +9,7 @@ public final class Delivery {
   private final int attempt;
   private final int postponements;
   private final HandlerCancellation cancellation;
+  private volatile boolean isMarkedDone;
 
   Delivery(
       Operation operation,
@@ -53,10 +54,23 @@ public final class Delivery {
 
   /**
    * Returns whether the lease is lost, or the time to drain has passed. The worker then also
-   * interrupts the handler. A handler that gives up has to throw.
+   * interrupts the handler. The operation comes again, also if the handler returns, unless it calls
+   * {@link #markDone}.
    */
   public boolean isCancelled() {
     return cancellation.isCancelled();
+  }
+
+  /**
+   * Says that the work is done, so that the operation does not come again if the handler is
+   * cancelled, before or after this call.
+   */
+  public void markDone() {
+    isMarkedDone = true;
+  }
+
+  boolean isMarkedDone() {
+    return isMarkedDone;
   }
 
   @Override

@@ -7,8 +7,8 @@ package io.raftlog;
 @FunctionalInterface
 public interface DeliveryHandler {
   /**
-   * Handles one operation. A return acknowledges it, so a handler that is interrupted before its
-   * work is done has to throw.
+   * Handles one operation. A return acknowledges it, unless the handler was cancelled or
+   * interrupted and has not called {@link Delivery#markDone}.
    *
    * @param delivery the operation and its attempt
    * @throws Exception to get the operation again after a backoff. {@link ParkException}, {@link

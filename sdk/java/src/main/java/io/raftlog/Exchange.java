@@ -2,36 +2,30 @@ package io.raftlog;
 
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
-import java.net.URI;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
-import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Flow;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
+import javax.net.ssl.SSLContext;
 
 /**
  * One request and its response.
  *
- * <p>The JDK's timeout ends at the headers, its streams ignore interrupts in version 17, and its
- * futures complete in the common pool. So a thread of the transport sends the request, and the
- * caller only waits at a queue.
+ * <p>A name server, a supplier of tokens and a write can block without a limit. So a thread of the
+ * transport sends the request, and the caller only waits at a queue.
  */
 final class Exchange implements AutoCloseable {
   private static final int PIECES_AHEAD = 16;
+  private static final int FIRST_SERVER_ERROR = 500;
 
   /** No response or event of a node comes near this size. */
   static final int BYTES_MAX = 128 << 20;
 
-  private enum BodyState {
+  private enum RequestState {
     UNSENT,
     SENT,
     WITHHELD
@@ -44,9 +38,9 @@ final class Exchange implements AutoCloseable {
   private final Request request;
   private final FutureTask<Void> sender;
   private final BlockingQueue<Signal> signals = new LinkedBlockingQueue<>();
-  private final AtomicReference<BodyState> bodyState = new AtomicReference<>(BodyState.UNSENT);
-  private volatile HttpResponse.ResponseInfo head;
-  private volatile Flow.Subscription subscription;
+  private final AtomicReference<RequestState> state = new AtomicReference<>(RequestState.UNSENT);
+  private final Semaphore room = new Semaphore(PIECES_AHEAD);
+  private volatile ResponseHead head;
   private volatile boolean isReceived;
   private volatile boolean hasCredentials;
   private boolean hasEnded;
@@ -64,44 +58,64 @@ final class Exchange implements AutoCloseable {
 
   private Signal send(Transport transport) {
     try {
-      HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(address + request.target()));
-      if (!request.method().equals("GET")) {
-        builder.method(request.method(), body());
-      }
-      request.headers().forEach(builder::header);
-      transport.token().ifPresent(token -> builder.header("authorization", "Bearer " + token));
+      Request authorized =
+          transport
+              .token()
+              .map(token -> request.header("authorization", "Bearer " + token))
+              .orElse(request);
       hasCredentials = true;
-      transport.send(
-          builder.build(),
-          info -> {
-            head = info;
-            return new Receiver();
-          });
+      sendThrough(transport.pool(address), transport.tls(), authorized);
       return new Signal(null, null);
     } catch (Failure failure) {
       return new Signal(null, failure);
     } catch (IOException | InterruptedException | RuntimeException | Error error) {
-      return new Signal(null, Failure.ofConnection(address, error));
+      return new Signal(null, Failure.ofConnection(address, error, transport.volume));
     }
   }
 
-  /** The JDK asks for the body once it has a connection. After a close, it does not get it. */
-  private HttpRequest.BodyPublisher body() {
-    if (request.body().length == 0) {
-      return HttpRequest.BodyPublishers.noBody();
+  private void sendThrough(ConnectionPool pool, SSLContext tls, Request authorized)
+      throws IOException, InterruptedException {
+    Connection connection = pool.acquire(tls);
+    boolean isReusable = false;
+    try {
+      boolean isWritten = write(connection, authorized);
+      ResponseReader response = connection.response();
+      head = response.readHead();
+      for (var piece = response.readPiece(); piece.isPresent(); piece = response.readPiece()) {
+        room.acquire();
+        signals.add(new Signal(piece.get(), null));
+      }
+      isReceived = true;
+      isReusable = isWritten && response.keepsConnection();
+    } finally {
+      if (isReusable) {
+        pool.release(connection, tls);
+      } else {
+        connection.close();
+      }
+      if (head == null || head.status() >= FIRST_SERVER_ERROR) {
+        pool.avoid(connection.peer);
+      }
     }
-    Flow.Publisher<ByteBuffer> guarded =
-        subscriber -> {
-          bodyState.compareAndSet(BodyState.UNSENT, BodyState.SENT);
-          byte[] bytes = bodyState.get() == BodyState.SENT ? request.body() : new byte[0];
-          HttpRequest.BodyPublishers.ofByteArray(bytes).subscribe(subscriber);
-        };
-    return HttpRequest.BodyPublishers.fromPublisher(guarded, request.body().length);
+  }
+
+  /** Returns false if the server has stopped reading. Its response may say why. */
+  private boolean write(Connection connection, Request authorized) throws InterruptedException {
+    String text = connection.encode(authorized);
+    if (!state.compareAndSet(RequestState.UNSENT, RequestState.SENT)) {
+      throw new InterruptedException();
+    }
+    try {
+      connection.write(text, authorized.body());
+      return true;
+    } catch (IOException broken) {
+      return false;
+    }
   }
 
   /** After a close, false proves that the request has no effect. */
   boolean mayHaveArrived() {
-    return request.body().length == 0 || bodyState.get() != BodyState.WITHHELD;
+    return state.get() != RequestState.WITHHELD;
   }
 
   String address() {
@@ -109,7 +123,7 @@ final class Exchange implements AutoCloseable {
   }
 
   /** The head is there once {@link #read} has returned bytes. */
-  HttpResponse.ResponseInfo head() {
+  ResponseHead head() {
     return head;
   }
 
@@ -135,9 +149,7 @@ final class Exchange implements AutoCloseable {
       hasEnded = true;
       return Optional.of(new byte[0]);
     }
-    if (!isReceived) {
-      subscription.request(1);
-    }
+    room.release();
     return Optional.of(signal.piece());
   }
 
@@ -146,7 +158,7 @@ final class Exchange implements AutoCloseable {
     while (!hasEnded) {
       collect(body, read(deadline.left()).orElseThrow(this::silence));
     }
-    return new Response(head.statusCode(), head.headers(), body.toByteArray());
+    return new Response(head, body.toByteArray());
   }
 
   static void collect(ByteArrayOutputStream body, byte[] piece) {
@@ -165,50 +177,9 @@ final class Exchange implements AutoCloseable {
   /** Any thread may call this. It closes the connection unless the response is complete. */
   @Override
   public void close() {
-    bodyState.compareAndSet(BodyState.UNSENT, BodyState.WITHHELD);
+    state.compareAndSet(RequestState.UNSENT, RequestState.WITHHELD);
     if (!isReceived && sender.cancel(/* mayInterruptIfRunning= */ true)) {
-      if (subscription != null) {
-        subscription.cancel();
-      }
       signals.add(new Signal(null, new Failure(address + ": the request was cancelled", "")));
-    }
-  }
-
-  private final class Receiver implements HttpResponse.BodySubscriber<Void> {
-    private final CompletableFuture<Void> done = new CompletableFuture<>();
-
-    @Override
-    public CompletionStage<Void> getBody() {
-      return done;
-    }
-
-    @Override
-    public void onSubscribe(Flow.Subscription given) {
-      subscription = given;
-      if (sender.isCancelled()) {
-        given.cancel();
-      } else {
-        given.request(PIECES_AHEAD);
-      }
-    }
-
-    @Override
-    public void onNext(List<ByteBuffer> buffers) {
-      ByteBuffer piece =
-          ByteBuffer.allocate(buffers.stream().mapToInt(ByteBuffer::remaining).sum());
-      buffers.forEach(piece::put);
-      signals.add(new Signal(piece.array(), null));
-    }
-
-    @Override
-    public void onError(Throwable error) {
-      done.completeExceptionally(error);
-    }
-
-    @Override
-    public void onComplete() {
-      isReceived = true;
-      done.complete(null);
     }
   }
 }

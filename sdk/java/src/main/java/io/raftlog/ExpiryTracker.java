@@ -1,37 +1,26 @@
 package io.raftlog;
 
-/**
- * The expired operations that a call passes over. Version 0.4.0 rejects the parameters, so each is
- * sent only once something has expired.
- */
+/** The expired operations that a call passes over. */
 final class ExpiryTracker {
   long through;
   long checksum;
-  private final boolean maySkip;
-  private boolean isSkipping;
+  private final boolean skipsExpired;
 
   ExpiryTracker(Selection selection) {
     through = selection.expiredThrough;
     checksum = selection.expiryChecksum;
-    maySkip = selection.skipsExpired;
+    skipsExpired = selection.skipsExpired;
   }
 
   Request addTo(Request request) {
     return request
         .query("expired_through", through == 0 ? null : through)
         .query("expiry_checksum", checksum == 0 ? null : checksum)
-        .query("skip_expired", isSkipping ? true : null);
+        .query("skip_expired", skipsExpired ? true : null);
   }
 
   void observe(long seenThrough, long seenChecksum) {
     through = Math.max(through, seenThrough);
     checksum = Math.max(checksum, seenChecksum);
-  }
-
-  /** Returns whether to repeat a request that was rejected at expired operations. */
-  boolean beginSkipping() {
-    boolean begins = maySkip && !isSkipping;
-    isSkipping = maySkip;
-    return begins;
   }
 }

@@ -3,18 +3,14 @@ package io.raftlog;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.ConnectException;
-import java.net.http.HttpHeaders;
-import java.nio.channels.UnresolvedAddressException;
-import java.security.cert.CertificateException;
+import java.net.UnknownHostException;
 import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.format.DateTimeFormatter;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import java.util.stream.Stream;
 import javax.net.ssl.SSLHandshakeException;
 
 /**
@@ -47,6 +43,9 @@ final class Failure extends RaftlogException {
   boolean isFinal;
   Duration retryAfter = Duration.ZERO;
 
+  /** The two sides disagree about TLS. Another node may still serve the request. */
+  boolean isTlsMismatch;
+
   Failure(String message, String reason) {
     this(message, reason, Map.of(), null);
   }
@@ -78,14 +77,14 @@ final class Failure extends RaftlogException {
     }
     Failure failure = ofProblem(address, response.status(), new String(response.body(), UTF_8));
     failure.retryAfter =
-        Deadline.min(Deadline.max(retryAfter(response.headers()), Duration.ZERO), RETRY_AFTER_MAX);
+        Deadline.min(Deadline.max(retryAfter(response.head()), Duration.ZERO), RETRY_AFTER_MAX);
     return failure;
   }
 
   /** The header has seconds or a date. A date is compared with the server's clock if possible. */
-  private static Duration retryAfter(HttpHeaders headers) {
-    Optional<String> given = headers.firstValue("retry-after");
-    Instant sent = headers.firstValue("date").flatMap(Failure::parseDate).orElseGet(Instant::now);
+  private static Duration retryAfter(ResponseHead head) {
+    Optional<String> given = head.header("retry-after");
+    Instant sent = head.header("date").flatMap(Failure::parseDate).orElseGet(Instant::now);
     Duration seconds = Duration.ofSeconds(Json.numberOrZero(given.orElse("0")));
     return given
         .flatMap(Failure::parseDate)
@@ -105,26 +104,35 @@ final class Failure extends RaftlogException {
     return new Failure(address + ": the response is not that of a node: " + error.getMessage(), "");
   }
 
-  static Failure ofConnection(String address, Throwable error) {
-    return new Failure(address + ": " + describe(error), "", Map.of(), error);
+  /** The volume is the one from which the client has its credentials. */
+  static Failure ofConnection(String address, Throwable error, Optional<Volume> volume) {
+    Optional<String> mismatch = TlsMismatch.describe(address, error);
+    String problem =
+        mismatch
+            .map(text -> text + volume.map(Volume::advice).orElse(""))
+            .orElseGet(() -> describe(error));
+    var failure = new Failure(address + ": " + problem, "", Map.of(), error);
+    failure.isTlsMismatch = mismatch.isPresent();
+    failure.isUncertain = mismatch.isEmpty();
+    return failure;
   }
 
-  /** The JDK's errors of connecting have no message. */
   private static String describe(Throwable error) {
-    if (hasCause(error, UnresolvedAddressException.class)) {
+    if (TlsMismatch.hasCause(error, UnknownHostException.class)) {
       return "the host is unknown";
     }
-    if (hasCause(error, CertificateException.class)) {
-      return "its certificate is not trusted: check its names and dates, and give its CA in caFile";
-    }
-    if (hasCause(error, SSLHandshakeException.class)) {
+    if (TlsMismatch.hasCause(error, SSLHandshakeException.class)) {
       return "the TLS handshake has failed: " + error.getMessage();
     }
     return error instanceof ConnectException ? "cannot connect" : error.toString();
   }
 
-  private static boolean hasCause(Throwable error, Class<?> type) {
-    return Stream.iterate(error, Objects::nonNull, Throwable::getCause).anyMatch(type::isInstance);
+  /** Returns how much it says about a call that runs out of time. */
+  int weight() {
+    if (!reason().isEmpty()) {
+      return 2;
+    }
+    return isTlsMismatch ? 1 : 0;
   }
 
   boolean isExpired() {

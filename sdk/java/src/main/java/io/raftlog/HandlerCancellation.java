@@ -1,14 +1,10 @@
 package io.raftlog;
 
-import java.util.concurrent.locks.Lock;
-import java.util.concurrent.locks.ReentrantLock;
-
 /**
  * Interrupts the thread of a lease, but only while that runs a handler: afterwards the thread
  * serves other tasks of its executor.
  */
 final class HandlerCancellation {
-  private final Lock lock = new ReentrantLock();
   private volatile boolean isCancelled;
 
   /** Null outside a handler. */
@@ -18,19 +14,17 @@ final class HandlerCancellation {
     return isCancelled;
   }
 
-  void cancel() {
-    lock.lock();
-    try {
-      isCancelled = true;
-      if (thread != null) {
-        thread.interrupt();
-      }
-    } finally {
-      lock.unlock();
+  synchronized void cancel() {
+    isCancelled = true;
+    if (thread != null) {
+      thread.interrupt();
     }
   }
 
-  /** Calls the handler, unless it is already cancelled. */
+  /**
+   * Calls the handler, unless it is already cancelled. A handler may obey a cancellation or another
+   * interrupt by returning, so this throws then.
+   */
   void run(DeliveryHandler handler, Delivery delivery) throws Exception {
     setThread(Thread.currentThread());
     try {
@@ -38,6 +32,9 @@ final class HandlerCancellation {
         throw new InterruptedException();
       }
       handler.handle(delivery);
+      if ((isCancelled || Thread.currentThread().isInterrupted()) && !delivery.isMarkedDone()) {
+        throw new InterruptedException("the handler has returned after an interrupt");
+      }
     } finally {
       setThread(null);
       if (isCancelled) {
@@ -46,12 +43,7 @@ final class HandlerCancellation {
     }
   }
 
-  private void setThread(Thread running) {
-    lock.lock();
-    try {
-      thread = running;
-    } finally {
-      lock.unlock();
-    }
+  private synchronized void setThread(Thread running) {
+    thread = running;
   }
 }

@@ -2,12 +2,17 @@ package io.raftlog;
 
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /** Calls the handler for the operations of a lease, on a thread of the executor. */
 final class HandlerRunner {
-  private final Set<Thread> threads = ConcurrentHashMap.newKeySet();
+  private static final LeaseOutcome EXITED =
+      new LeaseOutcome(
+          LeaseOutcome.Action.NACK, "the handler has called System.exit", Optional.empty());
+
+  private record RunningHandler(HeldLease held, Delivery delivery) {}
+
+  private final Map<Thread, RunningHandler> threads = new ConcurrentHashMap<>();
   private final Map<HeldLease, HandlerCancellation> cancellations = new ConcurrentHashMap<>();
   private final SharedWorkerCore core;
   private final DeliveryHandler handler;
@@ -20,7 +25,7 @@ final class HandlerRunner {
   }
 
   boolean isInHandler() {
-    return threads.contains(Thread.currentThread());
+    return threads.containsKey(Thread.currentThread());
   }
 
   void cancel(HeldLease held) {
@@ -31,27 +36,46 @@ final class HandlerRunner {
     cancellations.values().forEach(HandlerCancellation::cancel);
   }
 
+  /**
+   * Ends the leases of handlers that have called System.exit, and stops the worker then. They wait
+   * for the shutdown hooks, which may wait for this worker. The attempt counts, so that an
+   * operation that ends every worker is parked.
+   */
+  void endExited() {
+    for (Thread thread : threads.keySet()) {
+      RunningHandler exited = JvmShutdown.isInExit(thread) ? threads.remove(thread) : null;
+      if (exited == null) {
+        continue;
+      }
+      core.update(WorkerCore::stop);
+      if (exited.delivery().isMarkedDone()) {
+        core.updateQuietly(state -> state.operationDone(exited.held()));
+        end(exited.held(), Optional.empty());
+      } else {
+        warn(exited.delivery().operation(), EXITED, null);
+        end(exited.held(), Optional.of(EXITED));
+      }
+    }
+  }
+
   void runTask(long number) {
-    core.get((state, now) -> state.taskBegan(number, now)).ifPresent(this::runLease);
+    Optional<HeldLease> held = core.get((state, now) -> state.taskBegan(number, now));
+    // A pull may have waited for this.
+    core.update((state, now) -> {});
+    held.ifPresent(this::runLease);
   }
 
   private void runLease(HeldLease held) {
     Optional<LeaseOutcome> outcome = Optional.of(LeaseOutcome.UNEXPLAINED_FAILURE);
-    // In JDK 17, a ForkJoinPool passes the interrupt of one task on to the next.
-    boolean wasInterrupted = Thread.interrupted();
     try {
       // If the core has cancelled the lease before this, it permits no delivery.
       HandlerCancellation cancellation = new HandlerCancellation();
       cancellations.put(held, cancellation);
-      threads.add(Thread.currentThread());
       outcome = deliverAll(held, cancellation);
     } finally {
       threads.remove(Thread.currentThread());
       cancellations.remove(held);
       end(held, outcome);
-      if (wasInterrupted) {
-        Thread.currentThread().interrupt();
-      }
     }
   }
 
@@ -66,12 +90,16 @@ final class HandlerRunner {
       if (!core.get((state, now) -> state.mayDeliver(held, now))) {
         break;
       }
+      var delivery =
+          new Delivery(entry.operation(), entry.id(), attempt, postponements, cancellation);
+      threads.put(Thread.currentThread(), new RunningHandler(held, delivery));
       try {
-        cancellation.run(
-            handler,
-            new Delivery(entry.operation(), entry.id(), attempt, postponements, cancellation));
+        cancellation.run(handler, delivery);
       } catch (Throwable thrown) {
-        return Optional.of(report(entry.operation(), thrown, cancellation));
+        LeaseOutcome outcome = report(entry.operation(), thrown, cancellation);
+        if (!outcome.equals(LeaseOutcome.RELEASE) || !delivery.isMarkedDone()) {
+          return Optional.of(outcome);
+        }
       }
       core.updateQuietly(state -> state.operationDone(held));
       attempt = 1;
@@ -90,14 +118,18 @@ final class HandlerRunner {
     LeaseOutcome outcome =
         isCancelled ? LeaseOutcome.of(thrown).afterCancellation() : LeaseOutcome.of(thrown);
     if (outcome.isFailure()) {
-      log.warn(
-          WorkerWarning.FAILED_HANDLER,
-          "\"" + operation.subject() + "\": " + outcome.error(),
-          outcome.isChosen() ? thrown.getCause() : thrown);
+      warn(operation, outcome, outcome.isChosen() ? thrown.getCause() : thrown);
     }
     if (thrown instanceof InterruptedException && !isCancelled) {
       Thread.currentThread().interrupt();
     }
     return outcome;
+  }
+
+  private void warn(Operation operation, LeaseOutcome outcome, Throwable thrown) {
+    log.warn(
+        WorkerWarning.FAILED_HANDLER,
+        "\"" + operation.subject() + "\": " + outcome.error(),
+        thrown);
   }
 }

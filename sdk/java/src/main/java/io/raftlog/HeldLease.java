@@ -24,7 +24,9 @@ final class HeldLease {
 
   int done;
   boolean isLost;
-  boolean isCancelled;
+
+  /** Null until its handler is cancelled. */
+  ClockReading cancelled;
 
   HeldLease(Lease lease, ClockReading pullSent, ClockReading now) {
     this.lease = lease;

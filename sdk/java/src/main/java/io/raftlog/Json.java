@@ -95,23 +95,25 @@ final class Json {
   }
 
   private static void write(JsonGenerator generator, Object value) throws IOException {
-    if (value instanceof Map<?, ?> fields) {
-      generator.writeStartObject();
-      for (var field : fields.entrySet()) {
-        if (field.getValue() != null) {
-          generator.writeFieldName(field.getKey().toString());
-          write(generator, field.getValue());
+    switch (value) {
+      case Map<?, ?> fields -> {
+        generator.writeStartObject();
+        for (var field : fields.entrySet()) {
+          if (field.getValue() != null) {
+            generator.writeFieldName(field.getKey().toString());
+            write(generator, field.getValue());
+          }
         }
+        generator.writeEndObject();
       }
-      generator.writeEndObject();
-    } else if (value instanceof Collection<?> items) {
-      generator.writeStartArray();
-      for (Object item : items) {
-        write(generator, item);
+      case Collection<?> items -> {
+        generator.writeStartArray();
+        for (Object item : items) {
+          write(generator, item);
+        }
+        generator.writeEndArray();
       }
-      generator.writeEndArray();
-    } else {
-      generator.writeObject(value);
+      case null, default -> generator.writeObject(value);
     }
   }
 

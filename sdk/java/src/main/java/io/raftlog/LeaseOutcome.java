@@ -57,18 +57,15 @@ record LeaseOutcome(Action action, String error, Optional<Duration> delay) {
 
   private static Optional<LeaseOutcome> chosenBy(Throwable thrown) {
     String error = oneLine(Objects.toString(thrown.getMessage(), ""));
-    if (thrown instanceof ParkException) {
-      return Optional.of(new LeaseOutcome(Action.PARK, error, Optional.empty()));
-    }
-    if (thrown instanceof RetryAfterException retry) {
-      return Optional.of(
-          new LeaseOutcome(Action.NACK, error, upTo(RETRY_DELAY_MAX, retry.delay())));
-    }
-    if (thrown instanceof PostponeException postpone) {
-      return Optional.of(
-          new LeaseOutcome(Action.POSTPONE, error, upTo(POSTPONEMENT_MAX, postpone.delay())));
-    }
-    return Optional.empty();
+    return Optional.ofNullable(
+        switch (thrown) {
+          case ParkException _ -> new LeaseOutcome(Action.PARK, error, Optional.empty());
+          case RetryAfterException retry ->
+              new LeaseOutcome(Action.NACK, error, upTo(RETRY_DELAY_MAX, retry.delay()));
+          case PostponeException postpone ->
+              new LeaseOutcome(Action.POSTPONE, error, upTo(POSTPONEMENT_MAX, postpone.delay()));
+          default -> null;
+        });
   }
 
   private static LeaseOutcome failure(List<Throwable> chain) {
@@ -96,13 +93,6 @@ record LeaseOutcome(Action action, String error, Optional<Duration> delay) {
 
   boolean isChosen() {
     return action == Action.PARK || delay.isPresent();
-  }
-
-  /** Returns the nearest outcome that version 0.4.0 knows. */
-  LeaseOutcome withoutPostponement() {
-    return action == Action.POSTPONE
-        ? new LeaseOutcome(Action.NACK, error, delay.flatMap(wait -> upTo(RETRY_DELAY_MAX, wait)))
-        : this;
   }
 
   boolean isFailure() {

@@ -12,10 +12,12 @@ import java.security.Signature;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
+import java.security.cert.X509Certificate;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.ArrayList;
 import java.util.Base64;
 import java.util.List;
+import java.util.Optional;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
@@ -53,6 +55,33 @@ final class Pem {
       throw new CertificateException("a certificate is missing: give it in PEM");
     }
     return certificates;
+  }
+
+  /**
+   * Returns the first certificate and its issuers, in their order. A key store takes nothing else,
+   * but a file often ends with a whole bundle of CAs.
+   */
+  static List<Certificate> chain(String text) throws CertificateException {
+    List<Certificate> rest = certificates(text);
+    List<Certificate> chain = new ArrayList<>();
+    Optional<Certificate> next = Optional.of(rest.getFirst());
+    while (next.isPresent()) {
+      var last = (X509Certificate) next.get();
+      chain.add(last);
+      rest.removeIf(last::equals);
+      next = rest.stream().filter(other -> hasIssued((X509Certificate) other, last)).findFirst();
+    }
+    return chain;
+  }
+
+  /** After a rotation, two CAs may have the same name. */
+  private static boolean hasIssued(X509Certificate issuer, X509Certificate certificate) {
+    try {
+      certificate.verify(issuer.getPublicKey());
+      return issuer.getSubjectX500Principal().equals(certificate.getIssuerX500Principal());
+    } catch (GeneralSecurityException otherKey) {
+      return false;
+    }
   }
 
   static PrivateKey privateKey(String text, PublicKey certified) throws GeneralSecurityException {

@@ -85,7 +85,7 @@ final class PullSizer {
     double bytes = leases.stream().mapToLong(Lease::bytes).sum();
     operationBytes = bytes / count;
     double speedUp =
-        Math.min(RESPONSE_TIME_MAX, leases.get(0).extensionInterval()) / Math.max(took, 1);
+        Math.min(RESPONSE_TIME_MAX, leases.getFirst().extensionInterval()) / Math.max(took, 1);
     if (speedUp < 1 && bytes > BYTES_MIN) {
       responseBytes = Math.max(bytes * speedUp, BYTES_MIN);
       slack = Math.min(SLACK_FACTOR * took, SLACK_MAX);

@@ -15,8 +15,8 @@ public record QueryAnswer(byte[] result, long index) {
   static QueryAnswer fromResponse(Response response) {
     String index =
         response
-            .headers()
-            .firstValue("raftlog-index")
+            .head()
+            .header("raftlog-index")
             .orElseThrow(() -> new Json.MalformedException("Raftlog-Index is missing"));
     return new QueryAnswer(response.body(), Json.numberOrZero(index));
   }

@@ -7,6 +7,8 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
@@ -139,10 +141,8 @@ public final class RaftlogClient implements AutoCloseable {
 
   private PendingSchedule appendSetting(String subject, String name, NewOperation setting) {
     var call = new AppendCall(cluster, traces, Append.builder().add(setting).build());
-    return call.run(
-        json ->
-            new PendingSchedule(
-                subject, name, Schedules.dueTime(json), json.number("first_index")));
+    return call.run(json ->
+        new PendingSchedule(subject, name, Schedules.dueTime(json), json.number("first_index")));
   }
 
   /**
@@ -227,11 +227,14 @@ public final class RaftlogClient implements AutoCloseable {
 
   /**
    * Builds a {@link RaftlogClient}. Each option for TLS or a token selects TLS for all addresses.
+   *
+   * <p>Without such an option or an address with {@code http://}, a client in a pod that mounts the
+   * volume {@code /var/run/secrets/raftlog.io} uses TLS with the CA and the token from there.
    */
   public static final class Builder {
     private final String addresses;
     private Duration timeout = Duration.ofSeconds(15);
-    private System.Logger logger = System.getLogger("io.raftlog");
+    private System.Logger logger = ShutdownProofLogger.around(System.getLogger("io.raftlog"));
     private Path caFile;
     private Path certificateFile;
     private Path keyFile;
@@ -254,7 +257,7 @@ public final class RaftlogClient implements AutoCloseable {
      * Replaces the logger {@code io.raftlog}, which gets outages, failed handlers and lost leases.
      */
     public Builder logger(System.Logger logger) {
-      this.logger = requireNonNull(logger, "logger");
+      this.logger = ShutdownProofLogger.around(requireNonNull(logger, "logger"));
       return this;
     }
 
@@ -311,29 +314,39 @@ public final class RaftlogClient implements AutoCloseable {
      * @throws IllegalArgumentException if an address or a file is invalid, or options conflict
      */
     public RaftlogClient build() {
-      // An automatic module cannot require it. With a descriptor, DevServer could not reach JUnit
-      // on the class path, where Maven puts it.
-      if (ModuleLayer.boot().findModule("java.net.http").isEmpty()) {
-        throw new IllegalStateException(
-            "the JDK's HTTP client is missing: add `requires java.net.http;` to module-info.java");
-      }
+      return build(System.getenv());
+    }
+
+    RaftlogClient build(Map<String, String> environment) {
       boolean hasFiles = caFile != null || keyFile != null;
       if (hasFiles && sslContext != null) {
         throw new IllegalArgumentException("give either sslContext or PEM files, not both");
       }
       boolean needsTls = hasFiles || sslContext != null || tokens != null || tokenFile != null;
-      List<String> urls = Addresses.parse(addresses, needsTls ? "https" : "http");
-      if (needsTls && urls.stream().anyMatch(url -> url.startsWith("http:"))) {
+      List<String> tlsUrls = Addresses.parse(addresses, "https");
+      boolean hasPlaintext = tlsUrls.stream().anyMatch(url -> url.startsWith("http:"));
+      if (needsTls && hasPlaintext) {
         throw new IllegalArgumentException(
             "tokens and certificates need TLS: replace http:// with https://");
       }
+      Optional<Volume> volume =
+          needsTls || hasPlaintext ? Optional.empty() : Volume.find(environment);
+      List<String> urls =
+          needsTls || volume.isPresent() ? tlsUrls : Addresses.parse(addresses, "http");
+      var cluster = new Cluster(urls, timeout, logger, newTransport(volume));
+      return new RaftlogClient(cluster, new Traces(propagator));
+    }
+
+    private Transport newTransport(Optional<Volume> volume) {
+      Path ca = volume.map(Volume::caFile).orElse(caFile);
+      Path token = volume.map(Volume::tokenFile).orElse(tokenFile);
       SSLContext fixed = sslContext;
       Supplier<SSLContext> tls =
-          hasFiles ? new TlsFiles(caFile, certificateFile, keyFile).follow(logger) : () -> fixed;
-      Supplier<String> token =
-          tokenFile == null ? tokens : CredentialFiles.ofToken(tokenFile, logger);
-      var cluster = new Cluster(urls, timeout, logger, new Transport(tls, token));
-      return new RaftlogClient(cluster, new Traces(propagator));
+          ca == null && keyFile == null
+              ? () -> fixed
+              : new TlsFiles(ca, certificateFile, keyFile).follow(logger);
+      return new Transport(
+          tls, token == null ? tokens : CredentialFiles.ofToken(token, logger), volume);
     }
   }
 }

@@ -30,15 +30,7 @@ final class ReadCall {
     Request anyPage = selection.toRequest("read").query("page", true);
     Request request = anyPage.query(selection.start);
     while (true) {
-      Page page;
-      try {
-        page = cluster.call(expiry.addTo(request), Page::fromJson);
-      } catch (ExpiredException error) {
-        if (expiry.beginSkipping()) {
-          continue;
-        }
-        throw error;
-      }
+      Page page = cluster.call(expiry.addTo(request), Page::fromJson);
       History part = page.history();
       expiry.observe(part.expiredThrough(), part.expiryChecksum());
       operations.addAll(part.operations());

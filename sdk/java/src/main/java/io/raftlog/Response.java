@@ -1,16 +1,18 @@
 package io.raftlog;
 
-import java.net.http.HttpHeaders;
-
 /** A complete response. */
-record Response(int status, HttpHeaders headers, byte[] body) {
+record Response(ResponseHead head, byte[] body) {
   static final int NO_CONTENT = 204;
 
   static boolean isSuccess(int status) {
     return status / 100 == 2;
   }
 
+  int status() {
+    return head.status();
+  }
+
   Json json() {
-    return status == NO_CONTENT ? Json.NULL : Json.parse(body);
+    return status() == NO_CONTENT ? Json.NULL : Json.parse(body);
   }
 }

@@ -6,10 +6,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.TimeUnit;
 
-/**
- * Schedules are operations with subjects of their own, so no version can ignore the time and append
- * at once.
- */
+/** Schedules are operations with subjects of their own. */
 final class Schedules {
   private static final String PREFIX = "$schedule/";
 
@@ -39,30 +36,6 @@ final class Schedules {
 
   static SchedulePage list(Cluster cluster, ScheduleQuery query) {
     Request request = Request.get("list schedules", "/v1/schedules").query(query.parameters);
-    try {
-      return cluster.call(request, page -> SchedulePage.fromJson(page, query));
-    } catch (RaftlogException error) {
-      boolean lacksRoute = error.reason().equals("INVALID_REQUEST") && error.status() == 404;
-      throw lacksRoute ? unavailable(request.action()) : error;
-    }
-  }
-
-  /**
-   * Replaces the error of a version without schedules, which takes their subjects for reserved
-   * ones.
-   */
-  static RaftlogException explainRejection(Append append, RaftlogException error) {
-    boolean hasSchedule =
-        append.operations.stream().anyMatch(operation -> operation.subject().startsWith(PREFIX));
-    boolean isInvalid = error.reason().equals("INVALID_OPERATION") && error.status() == 400;
-    return hasSchedule && isInvalid && !error.details().containsKey("schedules")
-        ? unavailable("append")
-        : error;
-  }
-
-  private static RaftlogException unavailable(String action) {
-    return new RaftlogException(
-        "cannot " + action + ": a member has a version without schedules: upgrade all members",
-        "FEATURE_UNAVAILABLE");
+    return cluster.call(request, page -> SchedulePage.fromJson(page, query));
   }
 }

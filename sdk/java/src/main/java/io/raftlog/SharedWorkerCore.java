@@ -9,10 +9,7 @@ import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Consumer;
 
-/**
- * Shares the core between threads, and gives it the time. A monitor would pin virtual threads
- * before JDK 24, so this has a lock.
- */
+/** Shares the core between threads, and gives it the time. */
 final class SharedWorkerCore {
   /** A worker with leases checks their timeouts at this interval. */
   private static final long TICK_MILLISECONDS = 50;
@@ -55,8 +52,10 @@ final class SharedWorkerCore {
     }
   }
 
-  List<WorkerEffect> awaitEffects() {
+  /** The look runs before each poll, without the lock. */
+  List<WorkerEffect> awaitEffects(Runnable look) {
     while (true) {
+      look.run();
       changes.drainPermits();
       boolean isIdle;
       acquireLock();
@@ -79,7 +78,7 @@ final class SharedWorkerCore {
 
   /**
    * While handlers occupy all carriers, a virtual thread in the lock's queue blocks all behind it,
-   * and so the extensions. A new attempt passes that queue.
+   * and so the extensions. A new attempt passes that queue, which a monitor does not allow.
    */
   private void acquireLock() {
     boolean isInterrupted = false;

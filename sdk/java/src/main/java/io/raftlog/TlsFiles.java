@@ -55,8 +55,8 @@ record TlsFiles(Path caFile, Path certificateFile, Path keyFile) {
 
   private KeyManager[] identity(Map<Path, String> texts)
       throws GeneralSecurityException, IOException {
-    List<Certificate> chain = Pem.certificates(texts.get(certificateFile));
-    PrivateKey key = Pem.privateKey(texts.get(keyFile), chain.get(0).getPublicKey());
+    List<Certificate> chain = Pem.chain(texts.get(certificateFile));
+    PrivateKey key = Pem.privateKey(texts.get(keyFile), chain.getFirst().getPublicKey());
     var noPassword = new char[0];
     KeyStore store = emptyStore();
     store.setKeyEntry("client", key, noPassword, chain.toArray(Certificate[]::new));

@@ -33,7 +33,7 @@ final class TokenSource {
     }
   }
 
-  /** The JDK's error about an invalid header would quote the token. */
+  /** Its error does not quote the token. */
   static String checkToken(String text) {
     String token = Objects.toString(text, "").strip();
     if (!TOKEN.matcher(token).matches()) {

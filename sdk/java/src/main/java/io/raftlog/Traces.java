@@ -1,6 +1,5 @@
 package io.raftlog;
 
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -19,17 +18,7 @@ final class Traces {
   private static final int HEADER_BYTES_MAX = 4 << 10;
   private static final int SUBMISSION_BYTES_MAX = 1 << 20;
 
-  /** From this level on, the cluster ignores the context when it compares a repeated key. */
-  private static final int FEATURE_LEVEL = 5;
-
-  private static final Duration LEVEL_INTERVAL = Duration.ofSeconds(10);
-
-  /** The request for the level gets this part of the time of an append. */
-  private static final int LEVEL_TIMEOUT_DIVISOR = 4;
-
   private final TracePropagator propagator;
-  private volatile boolean hasLevel;
-  private volatile Deadline nextLevelRequest = Deadline.after(Duration.ZERO);
 
   /** With null, traces are off. */
   Traces(TracePropagator propagator) {
@@ -40,9 +29,9 @@ final class Traces {
     return propagator == null ? () -> {} : propagator.enter(headers);
   }
 
-  List<NewOperation> attach(Cluster cluster, List<NewOperation> operations) {
+  List<NewOperation> attach(List<NewOperation> operations) {
     Map<String, String> context = propagator == null ? Map.of() : propagator.current();
-    return !context.isEmpty() && mayStore(cluster) ? withContext(operations, context) : operations;
+    return context.isEmpty() ? operations : withContext(operations, context);
   }
 
   /** Adds as much of the context as fits to each operation that has none of its own. */
@@ -72,28 +61,5 @@ final class Traces {
   private static boolean hasRoom(NewOperation operation, long size) {
     return operation.headers().size() < HEADERS_MAX
         && operation.headerBytes() + size <= HEADER_BYTES_MAX;
-  }
-
-  private boolean mayStore(Cluster cluster) {
-    if (hasLevel || !nextLevelRequest.hasPassed()) {
-      return hasLevel;
-    }
-    if (featureLevel(cluster) >= FEATURE_LEVEL) {
-      hasLevel = true;
-    }
-    if (!Thread.currentThread().isInterrupted()) {
-      nextLevelRequest = Deadline.after(LEVEL_INTERVAL);
-    }
-    return hasLevel;
-  }
-
-  /** Returns 0 without a response. */
-  private static long featureLevel(Cluster cluster) {
-    Cluster brief = cluster.withTimeout(cluster.timeout().dividedBy(LEVEL_TIMEOUT_DIVISOR));
-    try {
-      return brief.featureLevel();
-    } catch (RaftlogException error) {
-      return 0;
-    }
   }
 }

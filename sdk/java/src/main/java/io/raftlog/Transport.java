@@ -1,10 +1,8 @@
 package io.raftlog;
 
-import java.io.IOException;
-import java.net.ProtocolException;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
+import java.net.InetAddress;
 import java.time.Duration;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -13,7 +11,6 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 
@@ -21,46 +18,41 @@ import javax.net.ssl.SSLContext;
 final class Transport implements AutoCloseable {
   private static final Duration THREAD_IDLE_MAX = Duration.ofSeconds(30);
 
-  /** Calls that meet the same silence replace the connections only once. */
-  private static final Duration POOL_AGE_MIN = Duration.ofSeconds(2);
+  /** The volume from which the credentials come. */
+  final Optional<Volume> volume;
 
   private final Supplier<SSLContext> tls;
   private final TokenSource tokens;
-  private final ExecutorService senders = newThreads("raftlog-request");
+  private final ExecutorService senders = newThreads();
   private final Set<Exchange> running = ConcurrentHashMap.newKeySet();
 
-  /** The hosts and ports whose next response may not be HTTP, because an earlier one was not. */
-  private final Set<String> garbled = ConcurrentHashMap.newKeySet();
-
-  private final Set<String> forgiven = ConcurrentHashMap.newKeySet();
-
+  private final Map<String, ConnectionPool> pools = new ConcurrentHashMap<>();
   private final CountDownLatch closed = new CountDownLatch(1);
-  private final ReentrantLock poolLock = new ReentrantLock();
-  private ConnectionPool pool;
-  private Deadline poolReplaceable;
+
+  /** Tests replace it before the first request. */
+  volatile Dialer.Resolver resolver = InetAddress::getAllByName;
 
   /** The supplier of tokens may be null, and that of TLS may return null. */
-  Transport(Supplier<SSLContext> tls, Supplier<String> tokens) {
+  Transport(Supplier<SSLContext> tls, Supplier<String> tokens, Optional<Volume> volume) {
+    this.volume = volume;
     this.tls = tls;
     this.tokens = tokens == null ? null : new TokenSource(tokens);
-    // The JDK loads its classes for TLS now, which would take the time of the first call.
-    acquirePool().release();
   }
 
-  /** After a shutdown, tasks run in the caller, because the JDK's client needs them to clean up. */
-  static ExecutorService newThreads(String name) {
+  /** After a shutdown, tasks run in the caller. Their exchanges are closed, so they end at once. */
+  private static ExecutorService newThreads() {
     return new ThreadPoolExecutor(
         0,
         Integer.MAX_VALUE,
         THREAD_IDLE_MAX.toSeconds(),
         TimeUnit.SECONDS,
         new SynchronousQueue<>(),
-        task -> {
-          var thread = new Thread(null, task, name, 0, /* inheritThreadLocals= */ false);
-          thread.setDaemon(true);
-          return thread;
-        },
-        (task, executor) -> task.run());
+        Thread.ofPlatform()
+            .name("raftlog-request")
+            .daemon()
+            .inheritInheritableThreadLocals(false)
+            .factory(),
+        (task, _) -> task.run());
   }
 
   Exchange start(String address, Request request) {
@@ -69,11 +61,13 @@ final class Transport implements AutoCloseable {
     if (isClosed()) {
       exchange.close();
     }
-    senders.execute(
-        () -> {
-          exchange.run();
-          running.remove(exchange);
-        });
+    senders.execute(() -> {
+      exchange.run();
+      running.remove(exchange);
+      if (isClosed()) {
+        distrustConnections();
+      }
+    });
     return exchange;
   }
 
@@ -81,53 +75,14 @@ final class Transport implements AutoCloseable {
     return tokens == null ? Optional.empty() : Optional.of(tokens.get());
   }
 
-  void send(HttpRequest request, HttpResponse.BodyHandler<Void> handler)
-      throws IOException, InterruptedException {
-    String server = request.uri().getAuthority();
-    ConnectionPool used = acquirePool();
-    try {
-      if (garbled.contains(server)) {
-        used.sendOrDisconnect(
-            request,
-            head -> {
-              forgiveOnce(server);
-              return handler.apply(head);
-            });
-      } else {
-        used.http.send(request, handler);
-      }
-    } catch (ProtocolException | IllegalArgumentException notHttp) {
-      garbled.add(server);
-      throw notHttp;
-    } finally {
-      used.release();
-    }
+  /** Returns null for the JDK's default. */
+  SSLContext tls() {
+    return tls.get();
   }
 
-  /** Each relapse costs a socket, and a load balancer with one wrong server relapses forever. */
-  private void forgiveOnce(String server) {
-    if (forgiven.add(server)) {
-      garbled.remove(server);
-    }
-  }
-
-  private ConnectionPool acquirePool() {
-    SSLContext context = tls.get();
-    poolLock.lock();
-    try {
-      if (isClosed()) {
-        throw new Failure("the client is closed", "");
-      }
-      if (pool == null || pool.tls != context) {
-        retirePool();
-        pool = new ConnectionPool(context);
-        poolReplaceable = Deadline.after(POOL_AGE_MIN);
-      }
-      pool.retain();
-      return pool;
-    } finally {
-      poolLock.unlock();
-    }
+  ConnectionPool pool(String address) {
+    return pools.computeIfAbsent(
+        address, url -> new ConnectionPool(new Dialer(Origin.of(url), resolver)));
   }
 
   /**
@@ -135,21 +90,7 @@ final class Transport implements AutoCloseable {
    * forgotten the others too, and each would cost an attempt.
    */
   void distrustConnections() {
-    poolLock.lock();
-    try {
-      if (poolReplaceable.hasPassed()) {
-        retirePool();
-      }
-    } finally {
-      poolLock.unlock();
-    }
-  }
-
-  private void retirePool() {
-    if (pool != null) {
-      pool.release();
-      pool = null;
-    }
+    pools.values().forEach(ConnectionPool::closeIdle);
   }
 
   boolean isClosed() {
@@ -165,11 +106,6 @@ final class Transport implements AutoCloseable {
     closed.countDown();
     running.forEach(Exchange::close);
     senders.shutdown();
-    poolLock.lock();
-    try {
-      retirePool();
-    } finally {
-      poolLock.unlock();
-    }
+    distrustConnections();
   }
 }

@@ -1,7 +1,6 @@
 package io.raftlog;
 
 import java.io.ByteArrayOutputStream;
-import java.net.http.HttpHeaders;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
@@ -39,6 +38,7 @@ final class WatchFeed {
   private Deadline silence;
   private Deadline nextAttempt = Deadline.after(Duration.ZERO);
   private Deadline nextWarning = Deadline.after(Duration.ZERO);
+  private boolean hasConnected;
   private boolean isComplete;
   private RaftlogException rejection;
 
@@ -124,18 +124,18 @@ final class WatchFeed {
       return;
     }
     silence = Deadline.after(SILENCE_MAX);
-    int status = exchange.head().statusCode();
-    HttpHeaders headers = exchange.head().headers();
+    hasConnected = true;
+    ResponseHead head = exchange.head();
+    int status = head.status();
     if (!Response.isSuccess(status)) {
       Exchange.collect(problem, piece.get());
       if (exchange.hasEnded()) {
-        throw Failure.ofResponse(
-            exchange.address(), new Response(status, headers, problem.toByteArray()));
+        throw Failure.ofResponse(exchange.address(), new Response(head, problem.toByteArray()));
       }
       return;
     }
     expiry.observe(
-        number(headers, "raftlog-expired-through"), number(headers, "raftlog-expiry-checksum"));
+        number(head, "raftlog-expired-through"), number(head, "raftlog-expiry-checksum"));
     isComplete = status == Response.NO_CONTENT;
     for (Map<String, String> event : parser.feed(piece.get())) {
       if (!isComplete) {
@@ -149,8 +149,8 @@ final class WatchFeed {
     }
   }
 
-  private static long number(HttpHeaders headers, String name) {
-    return Json.numberOrZero(headers.firstValue(name).orElse("0"));
+  private static long number(ResponseHead head, String name) {
+    return Json.numberOrZero(head.header(name).orElse("0"));
   }
 
   private void accept(Map<String, String> event) {
@@ -181,9 +181,11 @@ final class WatchFeed {
     String address = exchange.address();
     exchange.close();
     exchange = null;
-    if (isClosed() || (failure.isExpired() && expiry.beginSkipping())) {
+    if (isClosed()) {
       return;
     }
+    // Once the settings have worked, it is an outage, such as a change of the CA.
+    failure.isTlsMismatch &= !hasConnected;
     // The first failure after progress is no outage yet.
     boolean isOutage = attempts.best != null;
     try {

@@ -63,8 +63,9 @@ public final class Worker implements AutoCloseable {
 
   /**
    * Stops the worker, and waits until its handlers have ended and their outcomes are reported. In
-   * one of these handlers, it only stops. An interrupt during the wait ends the wait. Only {@link
-   * #await} throws a failure of the worker.
+   * one of these handlers, it only stops. While the JVM shuts down, it waits for no handler that
+   * has called {@link System#exit}, and three seconds for a cancelled one. An interrupt during the
+   * wait ends the wait. Only {@link #await} throws a failure of the worker.
    */
   @Override
   public void close() {

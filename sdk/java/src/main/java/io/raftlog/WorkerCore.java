@@ -28,13 +28,13 @@ final class WorkerCore {
   record PullAttempt(
       long number, long lastAnswered, PullSizer.Size size, long slack, ClockReading sent) {}
 
-  /**
-   * Version 0.3.0 has no closing pull. So at a stop, the last pull stays open this long: its
-   * response may be on its way.
-   */
-  private static final long LAST_PULL_WAIT = 250;
-
   private static final long LAST_ACKNOWLEDGEMENTS_WAIT = 5_000;
+
+  /**
+   * After a call of System.exit, a cancelled handler gets this time. It may wait for the thread of
+   * that call, which waits for this worker.
+   */
+  private static final long CANCELLED_WAIT_AT_EXIT = 3_000;
 
   /** With the longest errors, a request stays below 1 MiB. */
   private static final int OUTCOMES_PER_REQUEST_MAX = 256;
@@ -43,6 +43,7 @@ final class WorkerCore {
   private final long drain;
   private final PullSizer sizer;
   private final ExecutorTaskLedger tasks = new ExecutorTaskLedger();
+  private final LeaseStartPacer pacer = new LeaseStartPacer();
   private final Set<HeldLease> leases = new LinkedHashSet<>();
   private final Set<String> runningSubjects = new HashSet<>();
 
@@ -64,6 +65,8 @@ final class WorkerCore {
   private boolean isExecutorBusy;
 
   private boolean hasFailed;
+  private boolean isExitWaiting;
+  private boolean isDrained;
 
   /** Null until the stop. */
   private ClockReading stopped;
@@ -80,6 +83,14 @@ final class WorkerCore {
   void declared(Optional<Duration> attemptLimit) {
     isDeclared = true;
     attemptTimeout = attemptLimit.map(Duration::toMillis).orElse(Long.MAX_VALUE);
+  }
+
+  void setRate(Optional<String> maxRate) {
+    pacer.setRate(maxRate);
+  }
+
+  void exitBegan() {
+    isExitWaiting = true;
   }
 
   void stop(ClockReading now) {
@@ -101,23 +112,39 @@ final class WorkerCore {
 
   /** An idle worker needs no poll before its next event. */
   boolean isIdle() {
-    return leases.isEmpty() && stopped == null && !isExecutorBusy;
+    return leases.isEmpty()
+        && stopped == null
+        && !isExecutorBusy
+        && !(isDeclared && pulls.isEmpty());
   }
 
   List<WorkerEffect> poll(ClockReading now) {
+    endDrainIfDue(now);
     for (HeldLease held : List.copyOf(leases)) {
       review(held, now);
     }
     acknowledgeIfDue(now);
     if (stopped == null) {
       submitTasks(now);
-      pullIfDue();
+      pullIfDue(now);
     } else {
       finishIfDue(now);
     }
     List<WorkerEffect> due = List.copyOf(effects);
     effects.clear();
     return due;
+  }
+
+  private void endDrainIfDue(ClockReading now) {
+    if (isDrained || stopped == null || !(hasFailed || now.since(stopped) >= drain)) {
+      return;
+    }
+    isDrained = true;
+    if (!hasFailed
+        && leases.stream()
+            .anyMatch(held -> held.phase == Phase.RUNNING && held.cancelled == null)) {
+      effects.add(new WorkerEffect.Warn(WorkerWarning.CANCELLED_BY_STOP, ""));
+    }
   }
 
   private void review(HeldLease held, ClockReading now) {
@@ -127,11 +154,7 @@ final class WorkerCore {
       lose(held);
     }
     if (held.phase == Phase.RUNNING) {
-      boolean isDrained = stopped != null && (hasFailed || now.since(stopped) >= drain);
-      if ((held.isLost || isDrained) && !held.isCancelled) {
-        held.isCancelled = true;
-        effects.add(new WorkerEffect.CancelHandler(held));
-      }
+      reviewHandler(held, now);
     } else if (held.isLost || stopped != null) {
       end(held, LeaseOutcome.RELEASE, now);
     } else if (held.phase == Phase.CONFIRMED && !runningSubjects.contains(held.lease.subject())) {
@@ -140,6 +163,19 @@ final class WorkerCore {
       isExecutorBusy = true;
       effects.add(new WorkerEffect.Warn(WorkerWarning.BUSY_EXECUTOR, held.lease.subject()));
       end(held, LeaseOutcome.RELEASE, now);
+    }
+  }
+
+  private void reviewHandler(HeldLease held, ClockReading now) {
+    if (held.cancelled == null) {
+      if (held.isLost || isDrained) {
+        held.cancelled = now;
+        effects.add(new WorkerEffect.CancelHandler(held));
+      }
+    } else if (isExitWaiting && isDrained && now.since(held.cancelled) >= CANCELLED_WAIT_AT_EXIT) {
+      effects.add(new WorkerEffect.Warn(WorkerWarning.ABANDONED_HANDLER, held.lease.subject()));
+      // This reports the progress. After a release, another worker could run beside the handler.
+      end(held, LeaseOutcome.EXTEND, now);
     }
   }
 
@@ -166,13 +202,12 @@ final class WorkerCore {
     if (!leases.isEmpty()) {
       return;
     }
-    long quiet = now.since(lastActivity);
     if (isAcknowledging) {
-      if (quiet >= LAST_ACKNOWLEDGEMENTS_WAIT) {
+      if (now.since(lastActivity) >= LAST_ACKNOWLEDGEMENTS_WAIT) {
         effects.add(new WorkerEffect.Warn(WorkerWarning.UNCONFIRMED_STOP, ""));
         effects.add(new WorkerEffect.Finish());
       }
-    } else if (pulls.isEmpty() || (!pulls.contains(PullKind.CLOSING) && quiet >= LAST_PULL_WAIT)) {
+    } else if (!pulls.contains(PullKind.CLOSING)) {
       effects.add(new WorkerEffect.Finish());
     }
   }
@@ -181,8 +216,12 @@ final class WorkerCore {
     return concurrency - leases.size() - outcomes.size();
   }
 
-  private void pullIfDue() {
-    if (isDeclared && pulls.isEmpty() && !isExecutorBusy && freeSlots() > 0) {
+  private void pullIfDue(ClockReading now) {
+    if (isDeclared
+        && pulls.isEmpty()
+        && !isExecutorBusy
+        && freeSlots() > 0
+        && pacer.mayPull(leases, now)) {
       startPull(PullKind.WAITING);
     }
   }
@@ -285,11 +324,11 @@ final class WorkerCore {
     isExecutorBusy = false;
     Optional<HeldLease> oldest =
         leases.stream().filter(held -> held.phase == Phase.READY).findFirst();
-    oldest.ifPresent(
-        held -> {
-          held.enter(Phase.RUNNING, now);
-          runningSubjects.add(held.lease.subject());
-        });
+    oldest.ifPresent(held -> {
+      pacer.leaseBegan(now.since(held.phaseBegan), now.monotonic());
+      held.enter(Phase.RUNNING, now);
+      runningSubjects.add(held.lease.subject());
+    });
     return oldest;
   }
 
@@ -312,6 +351,10 @@ final class WorkerCore {
    * returned.
    */
   void taskEnded(HeldLease held, Optional<LeaseOutcome> thrown, ClockReading now) {
+    if (!leases.contains(held)) {
+      // The worker has abandoned this handler.
+      return;
+    }
     runningSubjects.remove(held.lease.subject());
     tasks.threadFreed();
     if (thrown.isEmpty()) {

@@ -8,12 +8,9 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.function.Function;
 import java.util.function.Supplier;
 
 /**
@@ -25,9 +22,6 @@ final class WorkerRequests {
   private static final Duration PULL_WAIT = Duration.ofSeconds(10);
 
   private static final Duration CLOSING_PULL_TIMEOUT = Duration.ofSeconds(2);
-
-  /** Version 0.3.0 rejects a pull with a body. After this time, the node may have been upgraded. */
-  private static final Duration WITHOUT_BODY_FOR = Duration.ofSeconds(30);
 
   /** About the size of an operation without its data. */
   private static final int OPERATION_BYTES = 200;
@@ -41,10 +35,6 @@ final class WorkerRequests {
   /** By address, the end of its Retry-After. That may be later than the end of a call. */
   private final Map<String, Deadline> heldUntil = new ConcurrentHashMap<>();
 
-  private final AtomicBoolean hasWarnedOfPostponing = new AtomicBoolean();
-  private volatile Deadline withoutBodyUntil = Deadline.after(Duration.ZERO);
-  private volatile Duration declaredLeaseTimeout;
-
   WorkerRequests(
       Cluster cluster, ConsumerDeclaration declaration, SharedWorkerCore core, WorkerLog log) {
     this.cluster = cluster;
@@ -54,19 +44,14 @@ final class WorkerRequests {
   }
 
   ConsumerStatus declare() {
-    Function<Request, ConsumerStatus> call =
-        request ->
+    Request request = declaration.toRequest().ofWorker(workerName);
+    Supplier<ConsumerStatus> call =
+        () ->
             cluster.call(
-                request.ofWorker(workerName),
-                cluster.timeout(),
-                ConsumerStatus::new,
-                new Attempts(cluster, heldUntil));
+                request, cluster.timeout(), ConsumerStatus::new, new Attempts(cluster, heldUntil));
     // At the start, an address that is not of a node is wrong, and so is a start that is gone.
     // Later, both may pass.
-    ConsumerStatus status =
-        outlastOutages(() -> declaration.send(cluster, call), Set.of("", "OUT_OF_RANGE"));
-    declaredLeaseTimeout = status.leaseTimeout();
-    return status;
+    return outlastOutages(call, Set.of("", "OUT_OF_RANGE"));
   }
 
   /** Gives the leases to the core. */
@@ -116,21 +101,18 @@ final class WorkerRequests {
             .toList();
     long bytes =
         operations.stream()
-            .mapToLong(
-                entry ->
-                    OPERATION_BYTES + entry.text("data", entry.text("data_base64", "")).length())
+            .mapToLong(entry ->
+                OPERATION_BYTES + entry.text("data", entry.text("data_base64", "")).length())
             .sum();
-    Optional<Duration> timeout = WireDurations.read(json, "lease_timeout");
-    // Only a node that takes a body has this field.
-    if (timeout.isPresent()) {
-      withoutBodyUntil = Deadline.after(Duration.ZERO);
-    }
+    Duration timeout =
+        WireDurations.read(json, "lease_timeout")
+            .orElseThrow(() -> new Json.MalformedException("lease_timeout is missing"));
     return new Lease(
         json.text("token"),
         json.text("subject", ""),
         count(json, "attempt"),
         count(json, "postponements"),
-        timeout.orElse(declaredLeaseTimeout).toMillis(),
+        timeout.toMillis(),
         entries,
         bytes);
   }
@@ -144,7 +126,6 @@ final class WorkerRequests {
     private final Deadline waitEnds;
     private PullAttempt latest;
     private long wait;
-    private boolean hasBody;
 
     PullAttempts(PullKind kind, Duration wait) {
       super(WorkerRequests.this.cluster, WorkerRequests.this.heldUntil);
@@ -160,26 +141,20 @@ final class WorkerRequests {
       // A repeated pull waits only for the rest of its time. So it ends in time, also if a gateway
       // cuts each long request.
       wait = Math.max(waitEnds.left().toMillis(), 0);
-      hasBody = withoutBodyUntil.hasPassed();
       Map<String, Object> body = new HashMap<>(declaration.fields());
       body.keySet().retainAll(Set.of("subjects", "prefixes", "delay"));
       body.put("number", latest.number());
       body.put("last_answered", latest.lastAnswered());
-      Request sized =
-          request
-              .query("leases", latest.size().leases())
-              .query("max", latest.size().operations())
-              .query("wait", wait + "ms")
-              .waiting(Duration.ofMillis(wait + latest.slack()));
-      return hasBody ? sized.json(body) : sized;
+      return request
+          .query("leases", latest.size().leases())
+          .query("max", latest.size().operations())
+          .query("wait", wait + "ms")
+          .waiting(Duration.ofMillis(wait + latest.slack()))
+          .json(body);
     }
 
     @Override
     Duration delayAfter(String action, String address, Failure failure) {
-      if (hasBody && failure.reason().equals("INVALID_REQUEST")) {
-        withoutBodyUntil = Deadline.after(WITHOUT_BODY_FOR);
-        return Duration.ZERO;
-      }
       if (failure.reason().isEmpty()) {
         core.update((state, now) -> state.pullMissed(latest, wait, now));
       }
@@ -189,26 +164,6 @@ final class WorkerRequests {
 
   /** Returns the tokens that are lost. */
   Set<String> acknowledge(List<Acknowledgement> acknowledgements) {
-    try {
-      return post(acknowledgements);
-    } catch (RaftlogException rejection) {
-      // Version 0.4.0 rejects the whole request for an unknown action.
-      List<Acknowledgement> older =
-          acknowledgements.stream()
-              .map(
-                  it ->
-                      new Acknowledgement(
-                          it.held(), it.doneThrough(), it.outcome().withoutPostponement()))
-              .toList();
-      if (!rejection.reason().equals("INVALID_REQUEST") || older.equals(acknowledgements)) {
-        throw rejection;
-      }
-      warnOfPostponing();
-      return post(older);
-    }
-  }
-
-  private Set<String> post(List<Acknowledgement> acknowledgements) {
     Request request =
         request("acknowledge to", "/ack")
             .json(Map.of("acks", acknowledgements.stream().map(WorkerRequests::toJson).toList()));
@@ -220,16 +175,7 @@ final class WorkerRequests {
   }
 
   private Set<String> readLost(Json response) {
-    if (response.has("postponed") && !response.flag("postponed")) {
-      warnOfPostponing();
-    }
     return Set.copyOf(response.list("lost").stream().map(Json::asText).toList());
-  }
-
-  private void warnOfPostponing() {
-    if (!hasWarnedOfPostponing.getAndSet(true)) {
-      log.warn(WorkerWarning.CANNOT_POSTPONE, "");
-    }
   }
 
   private static Map<String, Object> toJson(Acknowledgement acknowledgement) {
@@ -261,7 +207,7 @@ final class WorkerRequests {
         log.warn(WorkerWarning.OUTAGE, failure.getMessage());
       }
       try {
-        Thread.sleep(Cluster.DELAY_MAX.toMillis());
+        Thread.sleep(Cluster.DELAY_MAX);
       } catch (InterruptedException ended) {
         Thread.currentThread().interrupt();
         throw new CancellationException();

@@ -57,9 +57,10 @@ final class WorkerRuntime {
   }
 
   private Thread newThread(Runnable task, String role) {
-    Thread thread = new Thread(task, "raftlog-" + consumer + "-" + role);
-    thread.setDaemon(false);
-    return thread;
+    return Thread.ofPlatform()
+        .name("raftlog-" + consumer + "-" + role)
+        .daemon(false)
+        .unstarted(task);
   }
 
   void start() {
@@ -84,7 +85,7 @@ final class WorkerRuntime {
       pool.execute(this::declare);
       List<WorkerEffect> effects;
       do {
-        effects = core.awaitEffects();
+        effects = core.awaitEffects(this::lookForShutdown);
         effects.forEach(this::carryOut);
       } while (!effects.contains(new WorkerEffect.Finish()));
     } catch (RuntimeException | Error broken) {
@@ -93,6 +94,15 @@ final class WorkerRuntime {
       handlers.cancelAll();
     } finally {
       finish();
+    }
+  }
+
+  private void lookForShutdown() {
+    if (JvmShutdown.hasBegun()) {
+      if (JvmShutdown.isExitWaiting()) {
+        core.updateQuietly(WorkerCore::exitBegan);
+      }
+      handlers.endExited();
     }
   }
 
@@ -113,22 +123,20 @@ final class WorkerRuntime {
   }
 
   private void carryOut(WorkerEffect effect) {
-    if (effect instanceof WorkerEffect.Pull pull) {
-      pool.execute(() -> pull(pull.kind()));
-    } else if (effect instanceof WorkerEffect.Acknowledge request) {
-      pool.execute(() -> acknowledge(request));
-    } else if (effect instanceof WorkerEffect.SubmitTask task) {
-      dispatcher.execute(() -> submit(task.number()));
-    } else if (effect instanceof WorkerEffect.CancelHandler cancel) {
-      handlers.cancel(cancel.held());
-    } else if (effect instanceof WorkerEffect.Warn warn) {
-      log.warn(warn.warning(), warn.subject());
+    switch (effect) {
+      case WorkerEffect.Pull(var kind) -> pool.execute(() -> pull(kind));
+      case WorkerEffect.Acknowledge request -> pool.execute(() -> acknowledge(request));
+      case WorkerEffect.SubmitTask(long number) -> dispatcher.execute(() -> submit(number));
+      case WorkerEffect.CancelHandler(var held) -> handlers.cancel(held);
+      case WorkerEffect.Warn(var warning, var subject) -> log.warn(warning, subject);
+      case WorkerEffect.Finish() -> {}
     }
   }
 
   private void declare() {
     try {
       ConsumerStatus status = requests.declare();
+      core.updateQuietly(state -> state.setRate(status.maxRate()));
       core.update((state, now) -> state.declared(status.attemptTimeout()));
       started.complete(null);
     } catch (RuntimeException | Error rejection) {

@@ -8,12 +8,15 @@ enum WorkerWarning {
   BUSY_EXECUTOR(
       "the executor of consumer %s had no thread for \"%s\", so its lease is released: add threads,"
           + " or lower the concurrency"),
+  CANCELLED_BY_STOP(
+      "the stop cancels handlers of consumer %s, so their operations may come again: raise drain to"
+          + " let them finish"),
+  ABANDONED_HANDLER(
+      "a handler of consumer %s ignores its cancellation at \"%s\", so the JVM ends without it, and"
+          + " its lease has to expire"),
   UNCONFIRMED_STOP(
       "the last acknowledgements for consumer %s got no response, so their operations may come"
-          + " again"),
-  CANNOT_POSTPONE(
-      "the cluster cannot postpone yet, so consumer %s counts a failed attempt and waits at most an"
-          + " hour: upgrade all members and archivers, and see `raftctl feature-level`");
+          + " again");
 
   private final String template;
 

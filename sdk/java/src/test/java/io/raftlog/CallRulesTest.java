@@ -91,14 +91,6 @@ class CallRulesTest {
   }
 
   @Test
-  void skippingBeginsOnceAndOnlyOnRequest() {
-    assertFalse(new ExpiryTracker(Selection.all()).beginSkipping());
-    var expiry = new ExpiryTracker(Selection.builder().skipExpired().build());
-    assertTrue(expiry.beginSkipping());
-    assertFalse(expiry.beginSkipping());
-  }
-
-  @Test
   void eventsAreTheSameWhereverAPieceEnds() {
     byte[] stream = "id: 1\ndata: ü:€\n\n: why\r\nevent: reconnect\r\n\r\nid: 2\n".getBytes(UTF_8);
     for (int cut = 0; cut <= stream.length; cut++) {

@@ -4,10 +4,8 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
 
 @Timeout(300)
-@EnabledForJreRange(minVersion = 21)
 class SharedWorkerCoreTest {
   private final SharedWorkerCore core = new SharedWorkerCore(new WorkerCore(1, 1, 0));
   private final AtomicBoolean isOver = new AtomicBoolean();
@@ -17,13 +15,12 @@ class SharedWorkerCoreTest {
     Runnable useCore = () -> core.updateQuietly(state -> {});
     var platform = new Thread(useCore);
     try {
-      core.updateQuietly(
-          locked -> {
-            awaitParked(startVirtual(useCore));
-            occupyCarriers();
-            platform.start();
-            awaitParked(platform);
-          });
+      core.updateQuietly(locked -> {
+        awaitParked(Thread.startVirtualThread(useCore));
+        occupyCarriers();
+        platform.start();
+        awaitParked(platform);
+      });
       platform.join();
     } finally {
       isOver.set(true);
@@ -33,13 +30,12 @@ class SharedWorkerCoreTest {
   private void occupyCarriers() {
     var began = new Semaphore(0);
     for (int count = 0; count < Runtime.getRuntime().availableProcessors(); count++) {
-      startVirtual(
-          () -> {
-            began.release();
-            while (!isOver.get()) {
-              Thread.onSpinWait();
-            }
-          });
+      Thread.startVirtualThread(() -> {
+        began.release();
+        while (!isOver.get()) {
+          Thread.onSpinWait();
+        }
+      });
       began.acquireUninterruptibly();
     }
   }
@@ -47,15 +43,6 @@ class SharedWorkerCoreTest {
   private static void awaitParked(Thread thread) {
     while (thread.getState() == Thread.State.RUNNABLE) {
       Thread.yield();
-    }
-  }
-
-  private static Thread startVirtual(Runnable task) {
-    try {
-      return (Thread)
-          Thread.class.getMethod("startVirtualThread", Runnable.class).invoke(null, task);
-    } catch (ReflectiveOperationException error) {
-      throw new AssertionError(error);
     }
   }
 }

@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.ProxySelector;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
@@ -17,7 +19,6 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.AfterEach;
@@ -25,7 +26,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** The traps of the JDK's client, with a socket in the place of a node. */
+/** Requests and connections, with a socket in the place of a node. */
 @Timeout(value = 300, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
 class TransportTest {
   private static final NewOperation PAID = NewOperation.of("orders/1", "paid");
@@ -33,6 +34,7 @@ class TransportTest {
   private static final String NOT_HTTP = "-ERR unknown command\r\n";
   private static final String UNAVAILABLE = "HTTP/1.1 503 No\r\nconnection: close\r\n\r\n";
   private static final String UNAUTHORIZED = "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n";
+  private static final int TLS_HANDSHAKE = 22;
   private static final String EVENT =
       "id: 7\ndata: {\"index\":7,\"time\":\"2026-01-31T12:00:00Z\",\"data\":\"paid\"}\n\n";
 
@@ -56,7 +58,7 @@ class TransportTest {
     caller.shutdownNow();
     node.close();
     for (Thread thread : Thread.getAllStackTraces().keySet()) {
-      if (!earlierThreads.contains(thread) && thread.getName().matches("(raftlog|HttpClient)-.*")) {
+      if (!earlierThreads.contains(thread) && thread.getName().matches("raftlog-.*")) {
         thread.join();
       }
     }
@@ -148,43 +150,72 @@ class TransportTest {
     awaitEnd(silent);
   }
 
-  /** JDK 17 uses the common pool for futures only with more than two cores. */
   @Test
-  void aServerThatHasReturnedToHttpNeedsNoThreadOfTheCommonPool() throws Exception {
-    var busy = new Semaphore(0);
-    var release = new Semaphore(0);
-    int threads = ForkJoinPool.getCommonPoolParallelism();
-    for (int count = 0; count < threads; count++) {
-      ForkJoinPool.commonPool()
-          .execute(
-              () -> {
-                busy.release();
-                release.acquireUninterruptibly();
-              });
-    }
-    try {
-      busy.acquire(threads);
-      garbleOneResponse();
-      Exchange unanswered = startPost();
-      respond("paid", "").close();
-      assertThrows(Failure.class, () -> unanswered.read(Cluster.FOREVER));
+  void aBodyThatIsCutOffIsAFailure() throws Exception {
+    Exchange truncated = startPost();
+    Socket socket = respond("paid", UNFINISHED + EVENT);
+    truncated.read(Cluster.FOREVER).orElseThrow();
+    socket.close();
+    assertThrows(Failure.class, () -> truncated.readAll(Deadline.after(Cluster.FOREVER)));
+  }
 
-      garbleOneResponse();
-      Exchange truncated = startPost();
-      Socket socket = respond("paid", UNFINISHED + EVENT);
-      truncated.read(Cluster.FOREVER).orElseThrow();
-      socket.close();
-      assertThrows(Failure.class, () -> truncated.readAll(Deadline.after(Cluster.FOREVER)));
-    } finally {
-      release.release(threads);
+  @Test
+  void aConnectionIsKeptAfterChunksAndReplacedOnceTheServerHasClosedIt() throws Exception {
+    Exchange first = startPost();
+    String chunks = "transfer-encoding: chunked\r\n\r\n2;x\r\nab\r\n1\r\nc\r\n0\r\nx: y\r\n\r\n";
+    try (Socket socket = respond("paid", "HTTP/1.1 100 Go\r\n\r\nHTTP/1.1 200 OK\r\n" + chunks)) {
+      assertEquals("abc", new String(first.readAll(Deadline.after(Cluster.FOREVER)).body(), UTF_8));
+      Exchange second = startPost();
+      assertEquals('P', socket.getInputStream().read());
+      socket.getOutputStream().write(UNAUTHORIZED.getBytes(UTF_8));
+      assertEquals(401, second.readAll(Deadline.after(Cluster.FOREVER)).status());
+    }
+    Exchange third = startPost();
+    respond("paid", UNAUTHORIZED).close();
+    assertEquals(401, third.readAll(Deadline.after(Cluster.FOREVER)).status());
+  }
+
+  @Test
+  void everyAddressOfANameIsTriedWithThatName() throws Exception {
+    int port = node.getLocalPort();
+    InetAddress refusing = InetAddress.getByName("127.0.0.2");
+    InetAddress unwell = InetAddress.getByName("127.0.0.3");
+    try (var leaderless = new ServerSocket(port, 0, unwell);
+        var named = RaftlogClient.create("node_1.2shop.:" + port)) {
+      named.cluster.transport().resolver =
+          host -> new InetAddress[] {refusing, unwell, node.getInetAddress()};
+      var call = caller.submit(() -> assertThrows(AppendException.class, () -> named.append(PAID)));
+      try (Socket socket = leaderless.accept()) {
+        socket
+            .getOutputStream()
+            .write("HTTP/1.1 503 No\r\ncontent-length: 0\r\n\r\n".getBytes(UTF_8));
+        Socket served = respond("host: node_1.2shop:" + port + "\r\n", UNAUTHORIZED);
+        assertEquals("UNAUTHENTICATED", call.get().reason());
+        served.close();
+      }
     }
   }
 
-  private void garbleOneResponse() throws Exception {
-    var call = caller.submit(this::failedAppend);
-    respond("paid", NOT_HTTP).close();
-    respond("paid", "HTTP/1.1 401 No\r\nconnection: close\r\n\r\n").close();
-    assertEquals("UNAUTHENTICATED", call.get().reason());
+  @Test
+  void theProxyOfTheJvmGetsTheRequestOrATunnel() throws Exception {
+    ProxySelector before = ProxySelector.getDefault();
+    ProxySelector.setDefault(ProxySelector.of((InetSocketAddress) node.getLocalSocketAddress()));
+    try {
+      Transport transport = client.cluster.transport();
+      Exchange plain = transport.start("http://log.test/base", Request.get("read", "/a"));
+      respond("GET http://log.test/base/a HTTP/1.1", UNAUTHORIZED);
+      assertEquals(401, plain.readAll(Deadline.after(Cluster.FOREVER)).status());
+      Exchange secure = transport.start("https://log.test", Request.get("read", "/a"));
+      Socket socket =
+          respond(
+              "CONNECT log.test:443 HTTP/1.1\r\nhost: log.test:443\r\n\r\n",
+              "HTTP/1.1 200 OK\r\n\r\n");
+      assertEquals(TLS_HANDSHAKE, socket.getInputStream().read());
+      secure.close();
+      awaitEnd(socket);
+    } finally {
+      ProxySelector.setDefault(before);
+    }
   }
 
   private Exchange startPost() {
@@ -252,11 +283,10 @@ class TransportTest {
     var entered = new Semaphore(0);
     var token = new CompletableFuture<String>();
     var source =
-        new TokenSource(
-            () -> {
-              entered.release();
-              return token.join();
-            });
+        new TokenSource(() -> {
+          entered.release();
+          return token.join();
+        });
     for (int count = 0; count < TokenSource.CONCURRENT_CALLS_MAX; count++) {
       new Thread(new FutureTask<>(source::get)).start();
     }
@@ -272,8 +302,8 @@ class TransportTest {
   void aPollThatDoesNotWaitPassesAllHeartbeatsThatHaveArrived() throws Exception {
     Watch watch = client.watch(Selection.all());
     assertFalse(watch.poll(Duration.ZERO).isPresent());
-    // The JDK reads 16 KiB at a time.
-    String body = ":\n\n".repeat(7_000) + EVENT;
+    // This takes several reads.
+    String body = ":\n\n".repeat(70_000) + EVENT;
     String head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: " + body.length();
     awaitEnd(respond("\r\n\r\n", head + "\r\n\r\n" + body));
     assertEquals(7, watch.poll(Duration.ZERO).orElseThrow().index());

@@ -32,35 +32,36 @@ class WorkerCoreTest {
   }
 
   private String carryOut(WorkerEffect effect) {
-    if (effect instanceof WorkerEffect.Pull pull) {
-      attempt = core.beginPullAttempt(pull.kind(), now).orElseThrow();
-      return pull.kind().name();
-    }
-    if (effect instanceof WorkerEffect.Acknowledge sent) {
-      request = sent;
-      return String.join(
-          ",",
-          sent.acknowledgements().stream()
-              .map(it -> it.outcome().action() + " " + it.doneThrough())
-              .toList());
-    }
-    if (effect instanceof WorkerEffect.SubmitTask submit) {
-      task = submit.number();
-    }
-    return effect instanceof WorkerEffect.Warn warn
-        ? warn.warning().name()
-        : effect.getClass().getSimpleName();
+    return switch (effect) {
+      case WorkerEffect.Pull(var kind) -> {
+        attempt = core.beginPullAttempt(kind, now).orElseThrow();
+        yield kind.name();
+      }
+      case WorkerEffect.Acknowledge sent -> {
+        request = sent;
+        yield String.join(
+            ",",
+            sent.acknowledgements().stream()
+                .map(it -> it.outcome().action() + " " + it.doneThrough())
+                .toList());
+      }
+      case WorkerEffect.SubmitTask(long number) -> {
+        task = number;
+        yield "SubmitTask";
+      }
+      case WorkerEffect.Warn(var warning, _) -> warning.name();
+      default -> effect.getClass().getSimpleName();
+    };
   }
 
   private void grant() {
     List<Lease.Entry> entries =
         LongStream.of(7, 8)
-            .mapToObj(
-                index ->
-                    new Lease.Entry(
-                        "id",
-                        new Operation(
-                            index, Instant.EPOCH, "a", Map.of(), "", new byte[0], false, false)))
+            .mapToObj(index ->
+                new Lease.Entry(
+                    "id",
+                    new Operation(
+                        index, Instant.EPOCH, "a", Map.of(), "", new byte[0], false, false)))
             .toList();
     core.pulled(attempt, List.of(new Lease("token", "a", 1, 0, 3_000, entries, 400)), now);
     core.pullEnded(PullKind.WAITING, now);
@@ -122,12 +123,57 @@ class WorkerCoreTest {
     assertFalse(core.mayDeliver(held, now));
     expect(1_000, "EXTEND 0");
     respond();
-    expect(1_500, "CancelHandler");
+    expect(1_500, "CANCELLED_BY_STOP", "CancelHandler");
     core.operationDone(held);
     core.taskEnded(held, Optional.empty(), now);
     expect(1_500, "RELEASE 7");
     expect(6_499);
     expect(6_500, "UNCONFIRMED_STOP", "Finish");
+  }
+
+  @Test
+  void theEndOfTheJvmDoesNotWaitForAHandlerThatIgnoresItsCancellation() {
+    HeldLease held = begin();
+    core.operationDone(held);
+    core.fail(now);
+    expect(0, "CLOSING", "CancelHandler");
+    core.pullEnded(PullKind.CLOSING, now);
+    expect(9_000, "LOST_LEASE");
+    core.exitBegan();
+    expect(9_000, "ABANDONED_HANDLER", "EXTEND 7");
+    core.taskEnded(held, Optional.empty(), now);
+    respond();
+    expect(9_000, "Finish");
+  }
+
+  @Test
+  void leasesWithARateDoNotPileUpBehindABusyExecutor() {
+    core.setRate(Optional.of("2/s"));
+    grant();
+    expect(0, "SubmitTask");
+    expect(900);
+    core.taskBegan(task, now).orElseThrow();
+    expect(1_399, "EXTEND 0");
+    expect(1_400, "WAITING");
+  }
+
+  @Test
+  void aLeaseThatWaitsForAThreadStopsPullsAlsoWithoutAKnownRate() {
+    grant();
+    expect(0, "SubmitTask", "WAITING");
+    core.pullEnded(PullKind.WAITING, now);
+    expect(100);
+    core.taskBegan(task, now).orElseThrow();
+    expect(100, "WAITING");
+  }
+
+  @Test
+  void aStopEndsWithTheClosingPull() {
+    core.stop(now);
+    expect(0, "CLOSING");
+    expect(1_000);
+    core.pullEnded(PullKind.CLOSING, now);
+    expect(1_000, "Finish");
   }
 
   @Test
@@ -173,7 +219,6 @@ class WorkerCoreTest {
     assertEquals(
         new LeaseOutcome(LeaseOutcome.Action.POSTPONE, "a b ", Optional.of(Duration.ofDays(1))),
         postponed.afterCancellation());
-    assertEquals(Optional.of(Duration.ofHours(1)), postponed.withoutPostponement().delay());
     LeaseOutcome failed = LeaseOutcome.of(new AssertionError("x".repeat(5_000)));
     assertEquals(1_024, failed.error().length());
     assertEquals(LeaseOutcome.RELEASE, failed.afterCancellation());

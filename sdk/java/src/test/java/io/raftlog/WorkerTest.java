@@ -1,11 +1,13 @@
 package io.raftlog;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.raftlog.testing.DevServer;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashSet;
 import java.util.List;
@@ -59,11 +61,7 @@ class WorkerTest {
             task.run();
           }
         });
-    if (Runtime.version().feature() >= 21) {
-      handleAll(
-          "virtual",
-          (Executor) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null));
-    }
+    handleAll("virtual", Executors.newVirtualThreadPerTaskExecutor());
     rejecting.shutdown();
     client.append(NewOperation.of("shut/a", "x"));
     assertThrows(
@@ -151,22 +149,78 @@ class WorkerTest {
   }
 
   @Test
-  void anInterruptThatAnEarlierTaskHasLeftDoesNotFailTheHandler() throws Exception {
-    var wasInterrupted = new CompletableFuture<Boolean>();
-    var isLeftInterrupted = new CompletableFuture<Boolean>();
-    Executor executor =
-        task -> {
+  void aHandlerThatReturnsAfterAnInterruptOfItsExecutorHasFailed() throws Exception {
+    var own = new CompletableFuture<Worker>();
+    client.append(NewOperation.of("obeys/a", "x"));
+    DeliveryHandler handler =
+        delivery -> {
+          own.get().stop();
           Thread.currentThread().interrupt();
-          task.run();
-          isLeftInterrupted.complete(Thread.interrupted());
         };
-    client.append(NewOperation.of("stale/a", "x"));
-    DeliveryHandler handler = delivery -> wasInterrupted.complete(Thread.interrupted());
-    try (Worker worker = worker("stale", handler).executor(executor).start()) {
-      assertFalse(wasInterrupted.get());
-      assertTrue(isLeftInterrupted.get());
-      assertTrue(worker.isRunning());
+    own.complete(worker("obeys", handler).drain(Duration.ofHours(1)).start());
+    own.get().await();
+    assertTrue(consumers.queues("obeys").get(0).error().contains("after an interrupt"));
+  }
+
+  /** The process of {@link #aHandlerThatExitsFailsAndEndsTheProcessWithAWarning}. */
+  public static final class Exiting {
+    public static void main(String[] arguments) {
+      var own = RaftlogClient.create(arguments[0]);
+      Runtime.getRuntime().addShutdownHook(new Thread(own::close));
+      var settings = ConsumerSettings.builder(ConsumerStart.first()).subjects("exit").build();
+      own.worker("exit", settings, delivery -> System.exit(3)).drain(Duration.ofHours(1)).start();
     }
+  }
+
+  @Test
+  void aHandlerThatExitsFailsAndEndsTheProcessWithAWarning() throws Exception {
+    client.append(NewOperation.of("exit", "x"));
+    Process process = start(Exiting.class);
+    try {
+      assertEquals(3, process.waitFor());
+      String errors = new String(process.getErrorStream().readAllBytes(), UTF_8);
+      assertTrue(errors.contains("the handler has called System.exit"), errors);
+      assertEquals(1, consumers.queues("exit").get(0).attempts());
+    } finally {
+      process.destroyForcibly();
+    }
+  }
+
+  /** The process of {@link #aSignalWaitsForAHandlerThatIgnoresItsCancellation}. */
+  public static final class Deaf {
+    public static void main(String[] arguments) {
+      var own = RaftlogClient.create(arguments[0]);
+      Runtime.getRuntime().addShutdownHook(new Thread(own::close));
+      var settings = ConsumerSettings.builder(ConsumerStart.first()).subjects("deaf").build();
+      DeliveryHandler handler =
+          delivery -> {
+            System.out.println();
+            // The work ignores interrupts, and outlasts the wait after System.exit.
+            new CompletableFuture<Void>().completeOnTimeout(null, 4, TimeUnit.SECONDS).join();
+            delivery.markDone();
+          };
+      own.worker("deaf", settings, handler).drain(Duration.ZERO).start();
+    }
+  }
+
+  @Test
+  void aSignalWaitsForAHandlerThatIgnoresItsCancellation() throws Exception {
+    client.append(NewOperation.of("deaf", "x"));
+    Process process = start(Deaf.class);
+    try {
+      assertEquals('\n', process.getInputStream().read());
+      process.toHandle().destroy();
+      process.waitFor();
+      assertEquals(List.of(), consumers.queues("deaf"));
+    } finally {
+      process.destroyForcibly();
+    }
+  }
+
+  private static Process start(Class<?> main) throws Exception {
+    String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+    String classes = System.getProperty("java.class.path");
+    return new ProcessBuilder(java, "-cp", classes, main.getName(), SERVER.address()).start();
   }
 
   @Test

@@ -21,9 +21,7 @@ record DevProcess(Process process, String address) {
     Process process = spawn(binary, flags);
     // A read of a pipe has no timeout, and ignores interrupts.
     var address = new FutureTask<>(() -> readAddress(process));
-    var reader = new Thread(address, "raftlog-dev-server");
-    reader.setDaemon(true);
-    reader.start();
+    Thread.ofPlatform().name("raftlog-dev-server").daemon().start(address);
     try {
       return new DevProcess(process, address.get(START_SECONDS, TimeUnit.SECONDS));
     } catch (ExecutionException | TimeoutException | InterruptedException error) {

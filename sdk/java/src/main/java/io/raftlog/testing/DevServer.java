@@ -1,6 +1,8 @@
 package io.raftlog.testing;
 
 import io.raftlog.RaftlogClient;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
@@ -31,7 +33,8 @@ public final class DevServer implements BeforeAllCallback, AfterEachCallback, Au
   }
 
   /**
-   * Returns {@code HOST:PORT}, once an append would succeed.
+   * Returns {@code HOST:PORT}, once an append would succeed. In a pod that mounts the volume of a
+   * cluster, it begins with {@code http://}, so that clients do not use that volume.
    *
    * @throws IllegalStateException if the server does not start
    */
@@ -40,7 +43,12 @@ public final class DevServer implements BeforeAllCallback, AfterEachCallback, Au
       String binary = System.getenv().getOrDefault("RAFTCTL", "");
       process = DevProcess.start(binary.isEmpty() ? "raftctl" : binary, flags);
     }
-    return process.address();
+    return hasVolume() ? "http://" + process.address() : process.address();
+  }
+
+  private static boolean hasVolume() {
+    String named = System.getenv("RAFTLOG_SECRETS_DIR");
+    return named == null ? Files.exists(Path.of("/var/run/secrets/raftlog.io")) : !named.isEmpty();
   }
 
   /**
