@@ -65,18 +65,20 @@ impl ChunkBlock {
         check_part(stored, self.extent(), self.crc)
     }
 
-    /// Checks and decompresses the bytes at [`ChunkBlock::extent`].
-    pub fn decompress(&self, stored: Bytes) -> Result<BlockOperationIter, ChunkCorruption> {
+    /// Checks the bytes at [`ChunkBlock::extent`], and returns the encoded records in them.
+    pub fn records(&self, stored: Bytes) -> Result<Bytes, ChunkCorruption> {
         self.check(&stored)?;
-        let records = if self.stored_bytes == self.uncompressed_bytes {
-            stored
-        } else {
-            compression::decompress(&stored, self.uncompressed_bytes)
-                .ok_or(ChunkCorruption::Block(self.offset))?
-        };
+        if self.stored_bytes == self.uncompressed_bytes {
+            return Ok(stored);
+        }
+        compression::decompress(&stored, self.uncompressed_bytes).ok_or(ChunkCorruption::Block(self.offset))
+    }
+
+    /// Checks the bytes at [`ChunkBlock::extent`], and returns their operations.
+    pub fn decompress(&self, stored: Bytes) -> Result<BlockOperationIter, ChunkCorruption> {
         Ok(BlockOperationIter {
             block: *self,
-            records,
+            records: self.records(stored)?,
             records_left: BLOCK_OPERATIONS_MAX,
             previous: ChunkDeltaEncodingBase::before_block(self.before),
         })

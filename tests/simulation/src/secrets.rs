@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::BufRead as _;
 
 use bytes::Bytes;
+use raftlog_chunk::ChunkCorruption;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DataFileName, DiskIoOp};
 
@@ -52,20 +53,31 @@ fn in_file(file: DataFileName, content: &[u8]) -> Vec<(DataFileName, String)> {
     let mut found = BTreeSet::new();
     if file.to_string().starts_with("log-") {
         search(&without_stamps(content), &mut found);
+    } else if is_chunk(file)
+        && let Ok(parts) = expanded_parts(&Bytes::copy_from_slice(content))
+    {
+        for part in parts {
+            search(&part, &mut found);
+        }
     } else {
         search(content, &mut found);
     }
-    if is_chunk(file)
-        && let Ok((_, operations)) = raftlog_chunk::decode(&Bytes::copy_from_slice(content))
-    {
-        for operation in operations {
-            search(&operation.data, &mut found);
-            if let Some(attributes) = operation.attributes {
-                search(attributes.envelope.as_bytes(), &mut found);
-            }
-        }
-    }
     found.into_iter().map(|secret| (file, secret)).collect()
+}
+
+/// All bytes of a chunk, with each block expanded. A compressed block leaves out repeated text, so the ends of two secrets may meet
+/// in it, and look like a third.
+fn expanded_parts(chunk: &Bytes) -> Result<Vec<Bytes>, ChunkCorruption> {
+    let (_, blocks) = raftlog_chunk::verify(chunk)?;
+    let mut parts = Vec::new();
+    let mut end = 0;
+    for block in blocks {
+        parts.push(chunk.slice(end..block.extent().start));
+        parts.push(block.records(chunk.slice(block.extent()))?);
+        end = block.extent().end;
+    }
+    parts.push(chunk.slice(end..));
+    Ok(parts)
 }
 
 fn without_stamps(segment: &[u8]) -> Vec<u8> {
@@ -82,5 +94,52 @@ fn search(bytes: &[u8], found: &mut BTreeSet<String>) {
     while let Ok(1..) = rest.skip_until(OPENING.as_bytes()[0]) {
         let at = bytes.len() - rest.len() - 1;
         found.extend(at_start(&bytes[at..]).map(str::to_owned));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_chunk::ChunkBuilder;
+    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_replicate_log::{LogOperation, OperationPosition};
+
+    use super::*;
+
+    fn chunk_with(data: String) -> Vec<u8> {
+        let before = OperationPosition::default();
+        let mut operation = LogOperation {
+            index: OperationIndex(1),
+            term: Term(1),
+            running_hash: 0,
+            data: data.into(),
+            attributes: None,
+            is_erased: false,
+            expired_operations: 0,
+        };
+        operation.running_hash = operation.expected_hash(before);
+        let mut builder = ChunkBuilder::after(before);
+        builder.push(operation).unwrap();
+        builder.finish(7).unwrap().into()
+    }
+
+    fn secrets_in(chunk: &[u8]) -> Vec<String> {
+        let file = DataFileName::chunk(OperationIndex(1), OperationIndex(1));
+        in_file(file, chunk)
+            .into_iter()
+            .map(|(_, secret)| secret)
+            .collect()
+    }
+
+    #[test]
+    fn compression_makes_no_secret_of_the_ends_of_two_others() {
+        let filler = "0123456789".repeat(10);
+        let mut chunk = chunk_with(format!("<<w2-1>>{filler}<<c7>> <<c1-1>>{filler}<<c6-0>>"));
+        let mut in_stored_bytes = BTreeSet::new();
+        search(&chunk, &mut in_stored_bytes);
+        assert!(in_stored_bytes.contains("<<c16-0>>"), "{in_stored_bytes:?}");
+        assert_eq!(secrets_in(&chunk), ["<<c1-1>>", "<<c6-0>>", "<<c7>>", "<<w2-1>>"]);
+
+        chunk.extend(b"<<left-behind>>");
+        assert!(secrets_in(&chunk).contains(&"<<left-behind>>".to_owned()));
     }
 }
