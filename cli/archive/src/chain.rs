@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 use crate::{

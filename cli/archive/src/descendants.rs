@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use raftlog_application::restored::is_after_erasure;
-use raftlog_raft::ids::ClusterId;
+use raftlog_model::ids::ClusterId;
+use raftlog_model::lineage::is_after_erasure;
 
 use crate::{
     contents::ArchiveContents,

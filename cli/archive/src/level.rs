@@ -3,7 +3,7 @@
 //! Operations with attributes show level 3, and tables of consumers level 4. A higher level may leave no trace until the next snapshot, so
 //! the archiver records it as the name of an object.
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 
 /// The content of each record.
 pub(crate) const TEXT: &str =

@@ -1,6 +1,6 @@
 //! The names of objects, below the URL of the archive.
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 
 use crate::{
     delivery::{DeliveryExecutorKind, ExecutorProgressRecord},

@@ -34,7 +34,7 @@
 //! Version 6 is a segment of version 4 with holes, which stand for operations that had expired before they were archived.
 
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_time::UnixMicros;
 

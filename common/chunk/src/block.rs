@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use crate::compression;

@@ -1,7 +1,7 @@
 //! Builds a chunk. It will be the only copy of its operations, so each block is decoded again and compared with them.
 
 use bytes::Bytes;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 

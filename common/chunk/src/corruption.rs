@@ -1,6 +1,6 @@
 //! The errors of decoding a chunk.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use thiserror::Error;
 
 use crate::record::ChunkRecordError;

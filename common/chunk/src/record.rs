@@ -19,12 +19,12 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
-use raftlog_application::attributes::{
+use raftlog_model::attributes::{
     ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, OperationAttributes, SUBMITTER_BYTES_MAX,
     SubmitterIdentity, attributes_hash,
 };
-use raftlog_application::entry::{OPERATION_BYTES_MAX, running_hash};
-use raftlog_raft::ids::Term;
+use raftlog_model::ids::Term;
+use raftlog_model::submission::{OPERATION_BYTES_MAX, running_hash};
 use raftlog_replicate_log::erasure::TOMBSTONE_DATA;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;

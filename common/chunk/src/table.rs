@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 

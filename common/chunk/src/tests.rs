@@ -1,6 +1,6 @@
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
-use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::OPERATION_BYTES_MAX;
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;

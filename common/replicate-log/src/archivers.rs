@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use raftlog_application::archiver::ArchiverCall;
+use raftlog_model::archiver::ArchiverCall;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::v1;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_time::MonotonicTime;
 
 use crate::decode_level;

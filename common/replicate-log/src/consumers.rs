@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::table::ReplicatedKvTableDelta;
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
 use raftlog_time::UnixMicros;
 

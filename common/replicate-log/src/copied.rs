@@ -1,8 +1,8 @@
 //! Operations that a member copies from the replicator of another. They pass two nodes, which leave them encoded.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 
 use crate::expiry::ExpiryCutoffs;
 use crate::{LogOperation, OperationDecodeError, OperationPosition};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_application::clock_corrections::ClockCorrections;
-pub use raftlog_application::expire_operation;
-pub use raftlog_application::expiry::*;
+use raftlog_model::clock::ClockCorrections;
+pub use raftlog_model::expiry::expire_operation;
+pub use raftlog_model::expiry::*;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::consumers::decode_corrections;

@@ -1,11 +1,11 @@
 //! Messages of a replicator.
 
 use bytes::Bytes;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_response::Message;
 use raftlog_proto::v1::{self, ExecutorStatus, ReplicateLogResponse};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
 use crate::schedule_batch::DueScheduleBatch;

@@ -1,9 +1,9 @@
 //! The first message of a stream.
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 
 use crate::{MalformedReplicationMessage, OperationPosition};
 

@@ -1,7 +1,7 @@
 //! The history that a replicator keeps on behalf of its node.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 /// The history that a replicator has promised to keep.

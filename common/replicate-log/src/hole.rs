@@ -2,8 +2,8 @@
 //! the time of the last, from which the next operation continues. It has no subject, headers, submitter or data.
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationAttributes;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::{LogOperation, OperationPosition};

@@ -46,7 +46,7 @@ pub use parking::{CommittedParkedOperations, NotExecutedReason, ParkedOperations
 pub use record::OperationDecodeError;
 pub use to_replicator::{LeadershipUpdate, ReplicatorStartAction, ToReplicator};
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use thiserror::Error;
 
 /// The reason why a message violates the protocol.

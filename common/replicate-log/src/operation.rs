@@ -1,10 +1,11 @@
 //! Operations, and positions in the log.
 
 use bytes::{Buf, BufMut as _, Bytes, TryGetError};
-use raftlog_application::attributes::OperationAttributes;
-use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, running_hash};
+use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::entry_operations::{EntryContent, EntryOperations};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::{ChainedHashes, running_hash};
 use raftlog_proto::v1;
-use raftlog_raft::ids::{OperationIndex, Term};
 
 /// One operation of the log, committed or not yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,20 +73,20 @@ pub struct ExecutorSnapshotDescriptor {
 
 impl LogOperation {
     /// Appends the operations of an entry to `operations`.
-    pub fn extend_from(operations: &mut Vec<Self>, entry: &LogEntry) {
-        let last = entry.operation_index;
+    pub fn extend_from(operations: &mut Vec<Self>, entry: &EntryOperations<'_>) {
+        let last = entry.last;
         let term = entry.term;
-        match &entry.payload {
-            Payload::Operation(operation) => operations.push(Self {
+        match &entry.content {
+            EntryContent::Plain(data) => operations.push(Self {
                 index: last,
                 term,
                 running_hash: entry.running_hash,
-                data: operation.data.clone(),
+                data: data.clone(),
                 attributes: None,
                 is_erased: false,
                 expired_operations: 0,
             }),
-            Payload::Submission(submission) => {
+            EntryContent::Submission(submission) => {
                 let mut index = last - submission.operations.count();
                 // The last operation has the hashes of the entry, which the replicator then checks.
                 let mut earlier = submission.hashes(index, term, submission.before);
@@ -115,15 +116,7 @@ impl LogOperation {
                     });
                 }
             }
-            Payload::Noop
-            | Payload::Configuration(_)
-            | Payload::SessionOpened
-            | Payload::ExecutionProgress { .. }
-            | Payload::Parking { .. }
-            | Payload::ConsumerCheckpoint(_)
-            | Payload::ArchiverCall(_)
-            | Payload::Recovered { .. }
-            | Payload::FeatureLevel(_) => {}
+            EntryContent::None => {}
         }
     }
 

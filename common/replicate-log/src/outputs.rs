@@ -1,9 +1,9 @@
-//! The [outputs](raftlog_application::outputs) of a state machine, on their way to the leader's log.
+//! The [outputs](raftlog_model::outputs) of a state machine, on their way to the leader's log.
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionOperations};
-use raftlog_application::outputs::{self, INVALID_SUBJECT};
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::outputs::{self, INVALID_SUBJECT};
+use raftlog_model::submission::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionOperations};
 use raftlog_proto::v1::{self, StateMachineOutput};
 
 use crate::MalformedReplicationMessage;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
+use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_proto::v1::{self, ExecutionOutcome};
 
 use crate::MalformedReplicationMessage;

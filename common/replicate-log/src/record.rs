@@ -1,10 +1,10 @@
 //! An operation in a replicator's log on disk, and in a copy for another replicator.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use raftlog_application::attributes::OperationAttributes;
-use raftlog_application::codec::LogDecodeError;
-use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::OPERATION_BYTES_MAX;
 use thiserror::Error;
 
 use crate::LogOperation;

@@ -1,11 +1,11 @@
 //! The exchange by which schedules fire. During an [epoch](crate::ConsumersControl), the leader's replicator sends one batch at a time.
 //! The node appends as much of it as it can, keeps nothing, and responds at once.
 
-use raftlog_application::attributes::SubmitterIdentity;
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::entry::SubmissionOperations;
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_proto::v1::{self, ScheduleWalkObstacle};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::MalformedReplicationMessage;

@@ -1,11 +1,11 @@
 //! Messages of a node after its hello.
 
 use bytes::Bytes;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_proto::QUERY_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest, start};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::expiry::{ExpiryCutoffs, decode_cutoffs};
 use crate::{
@@ -303,7 +303,7 @@ mod tests {
         attributes_hash: 0,
     };
 
-    /// The tests of `packed` have the feed.
+    /// The tests of the node have the feed.
     #[test]
     fn every_message_survives_a_round_trip() {
         let start = |action| ToReplicator::Start {

@@ -9,8 +9,8 @@ use std::io::Write as _;
 
 use anyhow::{anyhow, bail};
 use raftlog_core::NodeCoreStatus;
+use raftlog_model::member::RaftMember;
 use raftlog_net::home::NamespacedRaftClusterName;
-use raftlog_raft::membership::RaftMember;
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{
     DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend,

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use raftlog_access::{ExposureError, Protection, ServerAddress, ServerAddresses, ServerSecurity};
+use raftlog_core::{ExpiryPolicy, SnapshotPolicy};
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::NodeNumber;
+use raftlog_model::member::RaftMember;
 use raftlog_net::address;
 use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::expiry::ExpiryRules;
 use raftlog_replicate_log::expiry::slips::SlipPolicy;
 use raftlog_telemetry::logging::LogFormat;
@@ -21,7 +22,6 @@ use raftlog_trace::OtlpEndpoint;
 
 use crate::flags::NodeFlags;
 use crate::peers::connect::call_interval_max;
-use raftlog_core::{ExpiryPolicy, SnapshotPolicy};
 
 /// The port of the default of `--listen`.
 const PORT: u16 = 5001;
@@ -441,7 +441,7 @@ pub(crate) fn parse_expiry_rules(texts: &[String], slips: SlipPolicy) -> anyhow:
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-    use raftlog_raft::ids::MemberId;
+    use raftlog_model::ids::MemberId;
 
     use super::*;
 

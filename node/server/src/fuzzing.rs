@@ -5,10 +5,14 @@ use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::consensus::ReplicaAppendEntries;
 use raftlog_application::entry::PlainOperation;
+use raftlog_core::{
+    CommittedProposal, FromReplicator, MembershipChange, NodeInput, PeerBootstrapState, Proposal,
+    ProposalBatch, ReplicatorStreamEvent, RequestId, SnapshotId,
+};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::RaftMember;
 use raftlog_time::UnixMicros;
 
 use crate::grpc::operation;
@@ -18,10 +22,6 @@ use crate::grpc::submit::stream::runs::AppendResultReorderBuffer;
 use crate::handle::AppendStreamResults;
 use crate::peers::header;
 use crate::wire;
-use raftlog_core::{
-    CommittedProposal, FromReplicator, MembershipChange, NodeInput, PeerBootstrapState, Proposal,
-    ProposalBatch, ReplicatorStreamEvent, RequestId, SnapshotId,
-};
 
 /// The kinds of messages between members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,10 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaMessage;
 use raftlog_consumers::affordable_pool_size;
+use raftlog_core::{
+    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, LeaderTransferError,
+    LeaderTransferResponse, MembershipChange, MembershipChangeRejection, NodeCoreStatus, NodeInput,
+    NodeOutput, ProposalBatch, ProposalRejection, ReplicatorStreamCloseReason, RequestId, SnapshotChunk,
+    SnapshotId, StateMachineQuery, StateMachineQueryError, StateMachineQueryResult, TakeSnapshotError,
+    ToReplicator,
+};
+use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_process::memory;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::UnixMicros;
 use raftlog_trace::TraceContext;
@@ -21,13 +28,6 @@ use crate::forecast::VolumeForecaster;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::pool_capacity::QueuePoolCapacity;
 use crate::telemetry::timings::NodeLatencyStats;
-use raftlog_core::{
-    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, LeaderTransferError,
-    LeaderTransferResponse, MembershipChange, MembershipChangeRejection, NodeCoreStatus, NodeInput,
-    NodeOutput, ProposalBatch, ProposalRejection, ReplicatorStreamCloseReason, RequestId, SnapshotChunk,
-    SnapshotId, StateMachineQuery, StateMachineQueryError, StateMachineQueryResult, TakeSnapshotError,
-    ToReplicator,
-};
 
 /// Maximum number of commands queued for the core.
 pub(crate) const COMMANDS_MAX: usize = 4_096;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raftlog_raft::ids::MemberId;
+use raftlog_model::ids::MemberId;
 
 /// Clones share the reports.
 #[derive(Clone)]

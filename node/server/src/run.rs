@@ -10,13 +10,14 @@ use std::time::Duration;
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_access::AccessGuard;
+use raftlog_core::{HANDOVER_WAIT_MAX, LeaderTransferError, NodeConfig, NodeCore, NodeLimits};
 use raftlog_http_api::HttpApi;
+use raftlog_model::ids::OperationIndex;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, ConnectionLimiter, PortSockets};
 use raftlog_process::clock;
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::retain_all::RetainAllSetting;
 use raftlog_storage::{
     DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileSystemDiskBackend, FilesLostError,
@@ -75,7 +76,6 @@ use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::prefix_warnings::PrefixConditionWarningLimiter;
 use crate::telemetry::probe::NodeMonitoringEndpoints;
 use crate::telemetry::waiting;
-use raftlog_core::{HANDOVER_WAIT_MAX, LeaderTransferError, NodeConfig, NodeCore, NodeLimits};
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";

@@ -11,7 +11,7 @@ use raftlog_archive::object::{ArchiveObjectHeader, ArchiveObjectKind, ArchivePos
 use raftlog_archive::segment::{self, ArchivedOperation};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// The cluster of names and objects.
 pub const CLUSTER: u64 = 9;

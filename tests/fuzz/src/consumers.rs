@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog_application::attributes::check_subject;
-use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
     ConsumerReadRequest, ConsumerReadResult, Request, Response, stored,
 };
 use raftlog_proto::v1;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
 use raftlog_time::{MonotonicTime, UnixMicros};
+use raftlog_model::attributes::check_subject;
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 
 use crate::{FuzzInputChunk, chunks};
 

@@ -9,9 +9,9 @@ use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_history::OperationRecord;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::LogIndex;
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
+use raftlog_model::ids::LogIndex;
 
 /// The log index of replicated states.
 pub const REPLICATED_STATE_INDEX: u64 = 6;
@@ -28,7 +28,7 @@ pub(crate) fn decoded(bytes: Bytes) -> bool {
         let mut written = Vec::new();
         entry.encode(&mut written);
         let mut operations = Vec::new();
-        LogOperation::extend_from(&mut operations, &entry);
+        LogOperation::extend_from(&mut operations, &entry.operations());
         assert_eq!(operations.len() as u64, entry.operation_count());
         assert_eq!(LogEntry::decode(written.into()), Ok(entry));
         is_valid = true;

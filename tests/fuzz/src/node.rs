@@ -5,10 +5,12 @@
 //! sends it. 0x40 delays the work of the disk. The first byte of the input selects the number of voters, 1 to
 //! 3; with 0x40 the node has `--retain-all`, and with 0x80 it belongs to no cluster.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::RaftReplica;
-use raftlog_application::entry::{LogEntry, running_hash};
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
@@ -18,9 +20,6 @@ use raftlog_core::{
 };
 use raftlog_proto::v1;
 use raftlog_raft::RaftRole;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::RaftMember;
 use raftlog_replicator::core::LogOperation;
 use raftlog_server::fuzzing::{self, PeerMessageKind};
 use raftlog_storage::simulated::MemoryDisk;
@@ -28,8 +27,11 @@ use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use raftlog_application::entry::LogEntry;
+use raftlog_model::submission::running_hash;
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 
 use crate::{FuzzInputChunk, chunks};
 
@@ -541,7 +543,7 @@ impl NodeFuzzHarness {
         let at = log.log_index_of(index);
         if let (Some(id), Some(at)) = (self.snapshot_request, at) {
             let mut operations = Vec::new();
-            LogOperation::extend_from(&mut operations, log.entry(at)?);
+            LogOperation::extend_from(&mut operations, &log.entry(at)?.operations());
             let place = operations.last()?.position().into();
             messages.push(Message::Snapshot(v1::SnapshotChunk {
                 id,

@@ -1,9 +1,9 @@
 //! gRPC calls with the generated clients, without retries, so that a test sees each response of the server.
 
-use crate::address::ServiceAddress;
-use crate::history::ObservedReplicatorOperation;
-use crate::wait::eventually;
+use std::time::Duration;
+
 use bytes::Bytes;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -12,10 +12,12 @@ use raftlog_proto::v1::{
     ReadRequest, SubmitClientRequestRequest, SubmitClientRequestResponse,
 };
 use raftlog_proto::{MESSAGE_BYTES_MAX, reason};
-use raftlog_raft::feature::FeatureLevel;
-use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+
+use crate::address::ServiceAddress;
+use crate::history::ObservedReplicatorOperation;
+use crate::wait::eventually;
 
 /// Timeout of a call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);

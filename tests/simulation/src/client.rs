@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::SubmitterIdentity;
-use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
+use raftlog_application::entry::PlainOperation;
 use raftlog_application::session::owner;
 use raftlog_core::{Proposal, RequestId};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::ClientSessionSequence;
 use raftlog_time::MonotonicTime;
 
 use crate::secrets;

@@ -3,8 +3,8 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_core::{NodeConfig, NodeCore, RetainedHistoryStart};
 use raftlog_history::ReplicatorLogConfig;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_planted::without_bug;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Wal, WalOptions, WalReplayItem};
@@ -127,7 +127,7 @@ impl SimNodeDiskContents {
             .iter()
             .filter(|entry| entry.log_index > start.position.index)
         {
-            LogOperation::extend_from(&mut log.operations, entry);
+            LogOperation::extend_from(&mut log.operations, &entry.operations());
         }
         let history_after = RetainedHistoryStart::load(disk)?.map_or(log.after, |moved| moved.position.index);
         Ok(Some(Self {

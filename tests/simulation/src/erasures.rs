@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::running_hash;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_replicate_log::schedule::owning_subject;

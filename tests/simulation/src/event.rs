@@ -13,8 +13,8 @@ use raftlog_core::{
     SubjectLookupResponse,
 };
 use raftlog_history::{ChunkCompressionJob, ErasureChunkSearch};
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_time::MonotonicTime;
 

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::STEP_MAX;
-use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_model::clock::STEP_MAX;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_proto::v1::consumer_start::At;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryRule};
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::Submission;
-use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::submission::Submission;
+use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::LogOperation;
@@ -1154,7 +1154,7 @@ pub fn bounded(what: &str, found: u64, limit: u64) -> InvariantResult {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::membership::RaftMember;
+    use raftlog_model::member::RaftMember;
 
     use super::*;
 
@@ -1644,7 +1644,7 @@ mod tests {
 
     #[test]
     fn repeated_skipped_and_invented_outputs_are_detected() {
-        use raftlog_application::attributes::SubmitterIdentity;
+        use raftlog_model::attributes::SubmitterIdentity;
 
         let run = |numbers: &[u64]| {
             let mut state = RegisterMachineState::default();

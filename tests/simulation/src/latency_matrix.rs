@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 
 /// Round-trip times between all nodes, and the latency of their disks.
 #[derive(Debug, Clone, PartialEq, Eq)]

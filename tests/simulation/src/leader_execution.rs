@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex, Term};
 
 use crate::violation::{InvariantResult, check_invariant};
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use bytes::Bytes;
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_proto::v1::StateMachineOutput;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 /// Number of registers.

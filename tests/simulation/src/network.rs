@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
 
 /// The connection between two nodes.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_executors::scheduler::DeliverySchedulerInitialState;
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 
 use crate::violation::{InvariantResult, check_invariant};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use raftlog_core::{NodeCore, ReadIndexCounts, ReplicatorStreamEvent};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, RetentionCap, ToReplicator};
 use raftlog_replicator::core::{ReplicatorCore, ReplicatorStreamId};
 use raftlog_time::MonotonicTime;

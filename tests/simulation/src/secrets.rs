@@ -100,7 +100,7 @@ fn search(bytes: &[u8], found: &mut BTreeSet<String>) {
 #[cfg(test)]
 mod tests {
     use raftlog_chunk::ChunkBuilder;
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
     use raftlog_replicate_log::{LogOperation, OperationPosition};
 
     use super::*;

@@ -6,11 +6,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{OperationAttributes, SubmitterIdentity};
-use raftlog_application::entry::{Submission, SubmissionOperations};
-use raftlog_application::keys::IdempotencyDigest;
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::{OperationAttributes, SubmitterIdentity};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::{IdempotencyDigest, Submission, SubmissionOperations};
 use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_time::UnixMicros;
 
@@ -500,8 +499,8 @@ fn has_sequence(submission: &Submission, append: &Proposal) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::EncodedSubjectAndHeaders;
-    use raftlog_application::keys::IdempotencyKeyFingerprint;
+    use raftlog_model::attributes::EncodedSubjectAndHeaders;
+    use raftlog_model::submission::IdempotencyKeyFingerprint;
 
     use super::*;
 

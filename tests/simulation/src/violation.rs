@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_replicate_log::MalformedReplicationMessage;
 
 /// A violation of an invariant.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use raftlog_raft::ids::{NodeNumber, Term};
+use raftlog_model::ids::{NodeNumber, Term};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::violation::{InvariantResult, check_invariant};

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_core::NodeLimits;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+
 use simulation::coverage::{CoveragePoint, SimCoverage};
 use simulation::{
     SimCluster, SimOptions, SimOverrides, SimRetentionMode, SimRunOutcome, run_consumers, run_delivery,

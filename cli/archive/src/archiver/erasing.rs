@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use tokio::time::sleep;
 

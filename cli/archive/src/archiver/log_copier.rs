@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::feature::FeatureLevel;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{

@@ -20,7 +20,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::FusedFuture};
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_time::ExponentialBackoff;
 use tokio::{
     sync::{Mutex, Notify, watch},

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_consumers::ValidatedConsumerSettings;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use tokio::time::Instant;
 
 use crate::consumers::StoredConsumers;

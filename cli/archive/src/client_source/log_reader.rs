@@ -10,8 +10,8 @@ use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use raftlog_client::{Endpoint, Error as ClientError, Selection, Watch};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio::{
     sync::mpsc,

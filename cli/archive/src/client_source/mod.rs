@@ -11,12 +11,12 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use raftlog_client::{Client, Endpoint, Error as ClientError};
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::{
     error::reason_of,
     reason,
     v1::{DownloadSnapshotRequest, DownloadSnapshotResponse, ExportConsumersRequest},
 };
-use raftlog_raft::feature::FeatureLevel;
 use tonic::{Status, Streaming};
 
 use crate::{

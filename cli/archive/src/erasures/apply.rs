@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::TryStreamExt as _;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_consumers::stored;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::{ArchiveErasureRules, ErasuresByIndex};
 use crate::{

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use raftlog_application::entry::LogEntry;
 use raftlog_core::RetainedHistoryStart;
+use raftlog_model::ids::{ClusterId, MemberId};
+use raftlog_model::member::RaftMember;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
     DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalAppend, WalOptions, archived,

@@ -1,16 +1,15 @@
 //! Turns archived operations into the entries of a log: an entry for each submission, as in the archived cluster.
 
-use raftlog_application::attributes::OperationAttributes;
-use raftlog_application::entry::{
-    self, ClientSessionSequence, LogEntry, Payload, Submission, SubmissionOperations,
-};
+use raftlog_application::entry::{self, LogEntry, Payload};
 use raftlog_application::feature_gate::FeatureGateState;
-use raftlog_application::parked::ParkedOperationSet;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::restored;
-use raftlog_application::table::ReplicatedKvTable;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::parked::ParkedOperationSet;
+use raftlog_model::submission::{self, ClientSessionSequence, Submission, SubmissionOperations};
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_raft::message::LogPosition;
 
 use super::RestoreErasureSelection;
@@ -207,7 +206,7 @@ impl LogRebuilder {
         } = &mut operation.position;
         if !self.has_all_data {
             let term = Term(operation.term);
-            *running_hash = entry::running_hash(
+            *running_hash = submission::running_hash(
                 self.state.running_hash,
                 OperationIndex(*index),
                 term,

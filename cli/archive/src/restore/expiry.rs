@@ -4,7 +4,8 @@
 //! of its segment stay in force up to it, or readers would miss its operations without being told.
 
 use futures::TryStreamExt as _;
-use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use serde::Serialize;

@@ -1,6 +1,7 @@
 //! Chooses the feature level of a restored cluster from the [records](crate::level) in the archive.
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_application::feature_gate::stores_gated_key;
+use raftlog_model::feature::FeatureLevel;
 
 use super::target::{MICROS_PER_MILLISECOND, RestoreTarget};
 use crate::{
@@ -44,7 +45,7 @@ pub(super) fn may_follow(
 pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
     if table(consumers)
         .to_changes()
-        .any(|change| change.uses_gated_feature())
+        .any(|change| stores_gated_key(&change))
     {
         return Some(FeatureLevel::EXPIRY);
     }

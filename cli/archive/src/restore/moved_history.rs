@@ -8,11 +8,9 @@
 
 use raftlog_application::restored;
 use raftlog_core::RetainedHistoryStart;
-use raftlog_raft::{
-    feature::FeatureLevel,
-    ids::{MemberId, OperationIndex},
-    membership::RaftMember,
-};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{MemberId, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_storage::DiskBackend;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_replicate_log::erasure::ErasureMask;
 
 use super::ArchiveRestore;

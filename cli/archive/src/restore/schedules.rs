@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt as _;
-use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, erasure::ErasureSelection};
 use raftlog_time::UnixMicros;
 

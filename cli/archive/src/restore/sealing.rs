@@ -5,7 +5,7 @@
 
 use raftlog_application::entry::LogEntry;
 use raftlog_history::{HistoryDirectoryWriter, OfflineReplicatorLogError};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::DiskBackend;
@@ -65,7 +65,7 @@ impl<'a> RestoredChunkWriter<'a> {
     ) -> Result<(), ArchiveError> {
         let mut operations = Vec::with_capacity(segment.operations.len());
         for entry in entries {
-            LogOperation::extend_from(&mut operations, entry);
+            LogOperation::extend_from(&mut operations, &entry.operations());
         }
         for (operation, archived) in operations.iter_mut().zip(&segment.operations) {
             operation.is_erased = archived.is_erased;

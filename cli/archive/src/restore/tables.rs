@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_application::table::GROUPS_MAX;
 use raftlog_consumers::stored::StoredConsumer;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::GROUPS_MAX;
 use raftlog_proto::v1::consumer_start::At;
-use raftlog_raft::ids::OperationIndex;
 
 use super::target::{MICROS_PER_MILLISECOND, RestoreTarget, RestoreTargetResolver};
 use crate::{

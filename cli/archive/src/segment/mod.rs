@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::encoding::encode_varint;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
-use raftlog_application::entry::running_hash;
 use raftlog_chunk::record::{
     ChunkRecordError, get_attributes, get_bytes, get_number, put_attributes, put_bytes,
 };
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureMask, ErasureSelection, make_tombstone};
 use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 use raftlog_time::UnixMicros;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::{Stream, TryStreamExt as _};
-use raftlog_application::entry::OPERATIONS_MAX;
-use raftlog_application::replicated_state::{RecoverySourceCluster, ReplicatedState, ReplicatedStateDecoder};
-use raftlog_raft::ids::LogIndex;
+use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
+use raftlog_model::ids::LogIndex;
+use raftlog_model::lineage::RecoverySourceCluster;
+use raftlog_model::submission::OPERATIONS_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::{

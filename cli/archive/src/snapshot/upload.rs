@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
+use raftlog_model::ids::LogIndex;
 use raftlog_proto::v1::SnapshotManifest;
-use raftlog_raft::ids::LogIndex;
 
 use super::{
     ArchivedSnapshotManifest, NodeSnapshotMetadata, PART_BYTES, ParentClusterView, REMEDY, read_manifest,

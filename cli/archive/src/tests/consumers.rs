@@ -7,14 +7,14 @@ use std::time::Duration;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::WorkerName;
 use raftlog_consumers::stored::{
     self, PendingFilterUpdate, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait,
 };
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_proto::v1::{ConsumerFilter, ConsumerSettings, ConsumerStart, consumer_start::At};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::UnixMicros;
 

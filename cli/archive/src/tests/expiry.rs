@@ -1,11 +1,11 @@
 //! Expired operations, and the holes of an archiver that comes too late.
 
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_application::feature_gate::FeatureGateState;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::restored::is_after_erasure;
 use raftlog_history::{ReplicatorLog, ReplicatorLogConfig};
-use raftlog_raft::ids::ClusterId;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::ids::ClusterId;
+use raftlog_model::lineage::is_after_erasure;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
 use raftlog_replicate_log::{LogOperation, hole::push_joining_holes};

@@ -56,7 +56,10 @@ pub(super) fn read_node(
         if let WalReplayItem::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);
-            let fed = raftlog_replicate_log::PackedOperations::new([&entry].into_iter(), OperationIndex(1));
+            let fed = raftlog_replicate_log::PackedOperations::new(
+                [entry.operations()].into_iter(),
+                OperationIndex(1),
+            );
             operations.extend(fed.restored_through(state.executed_by_parent()).unpack());
         }
         Ok(())

@@ -30,10 +30,11 @@ use bytes::Bytes;
 use futures::future::{join, pending};
 use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::{
     FileSystemDiskBackend, Wal, WalOptions, WalReplayItem, identity::DataDirectoryIdentity,
@@ -287,7 +288,7 @@ async fn head_at(store: &ArchiveStore, index: u64) -> ArchiveObjectHeader {
 
 fn member() -> RaftMember {
     RaftMember {
-        id: raftlog_raft::ids::MemberId::new(7).unwrap(),
+        id: raftlog_model::ids::MemberId::new(7).unwrap(),
         node: 1,
         peer_address: "a:1".to_owned(),
         client_address: "a:2".to_owned(),

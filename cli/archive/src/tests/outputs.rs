@@ -1,7 +1,7 @@
 //! A restore keeps the number of a state machine's outputs, so the new cluster continues with the next.
 
-use raftlog_application::attributes::SubmitterIdentity;
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::feature::FeatureLevel;
 
 use super::attributes::{cluster, prepare, replay};
 use super::{MockArchiveSource, archive, store, store_snapshot};

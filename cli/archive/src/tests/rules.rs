@@ -1,6 +1,6 @@
 //! The erasures of a running cluster.
 
-use raftlog_application::attributes::OperationAttributes;
+use raftlog_model::attributes::OperationAttributes;
 use raftlog_proto::v1::ErasurePredecessor;
 use raftlog_replicate_log::erasure::ErasureSelection;
 

@@ -1,7 +1,7 @@
 //! Schedules in a restore.
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::feature_gate::FeatureGateState;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
 use raftlog_time::UnixMicros;
 

@@ -4,10 +4,9 @@
 use std::{fmt::Display, fs, io::ErrorKind, path::Path};
 
 use raftlog_client::Endpoint;
-use raftlog_raft::{
-    ids::MemberId,
-    membership::{MembershipConfig, RaftMember},
-};
+use raftlog_model::ids::MemberId;
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_server::confirm::{UserConfirmation, confirm};
 use raftlog_storage::LOCK_FILE;
 use serde::Serialize;

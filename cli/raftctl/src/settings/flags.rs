@@ -87,7 +87,7 @@ pub(crate) fn subject(text: &str) -> anyhow::Result<String> {
     if text.is_empty() {
         bail!("it is empty");
     }
-    raftlog_application::attributes::check_subject(text)?;
+    raftlog_model::attributes::check_subject(text)?;
     Ok(text.to_owned())
 }
 

@@ -1,7 +1,7 @@
 //! The checks and errors that the requests of all views share.
 
-use raftlog_application::attributes::check_subject;
 use raftlog_client::Error;
+use raftlog_model::attributes::check_subject;
 use raftlog_proto::reason;
 use raftlog_web_ui::UiRequestError;
 

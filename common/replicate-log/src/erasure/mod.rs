@@ -11,12 +11,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{
+use raftlog_model::attributes::{
     EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, before_wildcard, check_subject,
     meant_prefix,
 };
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
-use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -25,7 +25,7 @@ use crate::expiry::ExpiryCutoffs;
 use crate::expiry::slips::{self, ProbableSlip};
 use crate::schedule::owning_subject;
 pub use mask::ErasureMask;
-pub use raftlog_application::ERASE_SUBJECT;
+pub use raftlog_model::attributes::ERASE_SUBJECT;
 
 /// The data of every tombstone.
 pub const TOMBSTONE_DATA: &[u8] = b"erased";

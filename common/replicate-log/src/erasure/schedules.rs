@@ -1,7 +1,7 @@
 //! A setting and its fired operation have the same data. The marker of the firing leads an erasure from each to the other.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::SUBJECT_BYTES_MAX;
-use raftlog_raft::ids::OperationIndex;
 
 use super::ErasureSelection;
 use crate::LogOperation;

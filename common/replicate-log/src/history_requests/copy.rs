@@ -1,8 +1,8 @@
 //! The request of a member that copies the history that it lacks.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
 use raftlog_proto::v1::history_question::Wanted;
-use raftlog_raft::ids::OperationIndex;
 
 use super::HistoryRpc;
 use crate::CopiedOperations;

@@ -1,8 +1,8 @@
 //! The request for a member's cutoffs of expiry.
 
+use raftlog_model::ids::ClusterId;
 use raftlog_proto::v1;
 use raftlog_proto::v1::history_question::Wanted;
-use raftlog_raft::ids::ClusterId;
 
 use super::HistoryRpc;
 use crate::expiry::ExpiryCutoffs;

@@ -1,8 +1,8 @@
 //! The leader's requests about erasures. No response has the data of an operation.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
 use raftlog_proto::v1::history_question::Wanted;
-use raftlog_raft::ids::OperationIndex;
 
 use super::HistoryRpc;
 

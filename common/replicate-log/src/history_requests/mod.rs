@@ -11,9 +11,9 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_proto::v1;
 use raftlog_proto::v1::history_question::Wanted;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_time::UnixMicros;
 
 pub use copy::CopyOperationsRequest;

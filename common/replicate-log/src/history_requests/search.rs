@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::history_question::{Selection, Wanted};
 use raftlog_proto::v1::{self, LoggedOperation};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::HistoryRpc;

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{
-    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes,
-};
-use raftlog_application::entry::SubmissionOperations;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 
 use super::{
     InvalidSchedule, SCHEDULED_BY_HEADER, ScheduleCursor, ScheduleFiring, ScheduleRecord, ScheduleSetting,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, HEADERS_BYTES_MAX};
-use raftlog_application::entry::SubmissionOperations;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, HEADERS_BYTES_MAX};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_time::UnixMicros;
 use serde::{Deserialize, Serialize};
 

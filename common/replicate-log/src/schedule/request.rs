@@ -2,10 +2,10 @@
 //! a client can store neither the marker of a firing nor a cursor.
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, TRACE_HEADERS};
-use raftlog_application::entry::InvalidSubmissionOperations;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, TRACE_HEADERS};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::InvalidSubmissionOperations;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
-use raftlog_application::entry::InvalidSubmissionOperations;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::InvalidSubmissionOperations;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
 use super::*;

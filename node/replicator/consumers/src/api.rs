@@ -1,7 +1,7 @@
 //! The interface of the core: the calls of clients, and the reasons to reject a call.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{reason, v1};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 pub use v1::consumer_answer::Response;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use raftlog_application::attributes::check_subject;
+use raftlog_model::attributes::check_subject;
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::ConsumerFilter;
 pub use raftlog_replicate_log::selection::matches;

@@ -46,11 +46,11 @@ mod worker_name;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::ReplicatedKvTable;
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest};
 use raftlog_time::MonotonicTime;

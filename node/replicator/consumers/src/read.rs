@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
 pub use raftlog_replicate_log::selection::SubjectSelection;
 use raftlog_time::UnixMicros;
 

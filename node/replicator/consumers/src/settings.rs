@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::attributes::SUBMITTER_BYTES_MAX;
+use raftlog_model::attributes::SUBMITTER_BYTES_MAX;
 use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};

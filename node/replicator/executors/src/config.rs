@@ -1,7 +1,7 @@
 //! The settings that say which replicators execute, and how many operations an executor gets at a time.
 
 use clap::ValueEnum;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 
 use crate::snapshot_header::ExecutorKind;
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use raftlog_history::TooManyPendingError;
-use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{
     LogOperation, NotExecutedReason, OperationPosition, ParkedOperationsReport, ReplicatorStreamId,
     StateMachineOutputBatch,

@@ -1,9 +1,8 @@
 //! The operations that the server appends for itself, whose subjects begin with `$`. No executor executes them.
 
 use bytes::Bytes;
-use raftlog_application::TICK_SUBJECT;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use raftlog_application::outputs::INVALID_SUBJECT;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity, TICK_SUBJECT};
+use raftlog_model::outputs::INVALID_SUBJECT;
 use raftlog_replicate_log::LogOperation;
 
 const RESERVED_PREFIX: char = '$';

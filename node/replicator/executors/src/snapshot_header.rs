@@ -6,7 +6,7 @@ use std::fmt;
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use clap::ValueEnum;
-use raftlog_application::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
+use raftlog_model::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
 pub use raftlog_replicate_log::STATE_HEADER_BYTES;
 
 const VERSION: u8 = STATE_WITHOUT_PARKED;

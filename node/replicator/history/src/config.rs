@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_replicate_log::RetentionCap;
 
 /// Settings of a [`ReplicatorLog`](crate::ReplicatorLog).

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::UnfinishedExpiry;
 use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId, WalAppendTicket};

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::{DataFileName, DiskBackend, FileSystemDiskBackend, quarantine};
 

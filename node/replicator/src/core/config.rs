@@ -2,7 +2,7 @@
 
 use raftlog_executors::ExecutionConfig;
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 
 /// Settings of a [`ReplicatorCore`](super::ReplicatorCore).
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use raftlog_history::{
     ChunkCompressionJob, HistoryForkPoint, LogStorageNotice, OperationFetchError, ReplicatorLogEffect,
     TooManyPendingError,
 };
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
     LogOperation, OperationPosition, ParkedOperationsReport, ReplicatorPosition, ReplicatorProgress,

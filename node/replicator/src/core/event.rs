@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use raftlog_executors::ExecutorEvent;
 use raftlog_history::ChunkCompressionResult;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
 use raftlog_storage::{DiskError, DiskOpId, DiskOpOutcome};

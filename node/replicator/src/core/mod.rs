@@ -63,7 +63,7 @@ pub use event::{OperationFetchId, ReadIndexId, ReplicatorCoreEvent};
 pub use replicator::ReplicatorCore;
 pub use status::{ReplicatorCoreStatus, ReplicatorReadiness};
 
-pub use raftlog_application::replicated_state::RecoverySourceCluster;
+pub use raftlog_model::lineage::RecoverySourceCluster;
 pub use raftlog_replicate_log::{
     ExecutorSnapshotDescriptor, LeadershipUpdate, LogOperation, NodeHandshake, OperationPosition,
     ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,

@@ -14,9 +14,9 @@ use raftlog_history::{
     DiskReadPurpose, LogStorageNotice, ReplicatorDurableState, ReplicatorLog, ReplicatorLogDiskEvent,
     ReplicatorNodeBinding, STORE_IDENTITY,
 };
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest};
 use raftlog_replicate_log::{
     CopiedOperations, ErasureProgress, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition,

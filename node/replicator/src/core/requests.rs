@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_history::{
     DamagedChunk, DiskReadPurpose, OperationFetchError, ReplicatorLogReader, TooManyPendingError,
 };
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, ReplicatorStreamId};
 
 use super::config::ReplicatorCoreConfig;

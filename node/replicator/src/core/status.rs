@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_executors::ParkedOperationCounts;
 use raftlog_history::{ErasureAuditStatus, ExpiryProgress, ScrubSchedule};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_replicate_log::{ErasureProgress, OperationPosition, RetainedHistory};
 
 /// The status of a replicator. All indexes are operation indexes.

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
 use raftlog_executors::{
     AwaitedExecutionResults, ExecutorCommandError, ExecutorLogSource, ParkedOperationsPage,
@@ -14,9 +13,10 @@ use raftlog_history::committed::{CommittedLog, LogClusterLineage, LogReadError};
 use raftlog_history::reader::mask_expired;
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_history::{ErasureAuditStatus, OperationFetchError, ScrubSchedule};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, OperationIndex};
+use raftlog_model::submission::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{

@@ -7,10 +7,11 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use raftlog_application::entry::{LogEntry, Payload, PlainOperation, running_hash};
+use raftlog_model::entry_operations::{EntryContent, EntryOperations};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use crate::mock_node::{MockNode, MockNodeLog, NODE_1, feed_of};
 use crate::program::{TestReplicatorProcess, command, executed, output};
@@ -212,15 +213,11 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
 async fn an_invalid_feed_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
     let program = TestReplicatorProcess::start(directory.path());
-    let entry = |index: u64, data: Vec<u8>| LogEntry {
-        log_index: LogIndex(1),
+    let entry = |index: u64, data: Vec<u8>| EntryOperations {
         term: Term(1),
-        operation_index: OperationIndex(index),
+        last: OperationIndex(index),
         running_hash: running_hash(0, OperationIndex(index), Term(1), &data),
-        payload: Payload::Operation(PlainOperation {
-            data: data.into(),
-            session: None,
-        }),
+        content: EntryContent::Plain(data.into()),
     };
     for (what, entry) in [
         ("an empty operation", entry(1, Vec::new())),
@@ -229,8 +226,8 @@ async fn an_invalid_feed_ends_only_its_stream() {
         ("the largest index", entry(u64::MAX, vec![1])),
     ] {
         let (mut node, _) = MockNode::start(program.clients, 0).await;
-        node.send(feed_of([&entry], entry.operation_index.0, u64::MAX))
-            .await;
+        let first_index = entry.last.0;
+        node.send(feed_of(&[entry], first_index, u64::MAX)).await;
         let status = node.ended().await;
         assert_eq!(
             reason_of(&status).as_deref(),

@@ -1,26 +1,26 @@
 //! A mock node, for tests of a replicator.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use raftlog_application::entry::{
-    LogEntry, Payload, PlainOperation, Submission, SubmissionOperations, packed,
-};
-use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::entry_operations::{EntryContent, EntryOperations};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::{ChainedHashes, running_hash};
+use raftlog_model::submission::{Submission, SubmissionOperations};
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_proto::v1::{
-    ExecutorStatus, NodeHello, OperationResult, PackedFeed, Position, Progress, Query, QueryAnswer,
-    ReadIndexAnswer, ReplicateLogRequest, ReplicateLogResponse, ResultsWanted, SealHistory, Snapshot,
-    SnapshotChunk, Start, TakeSnapshot, start,
+    ExecutorStatus, NodeHello, OperationResult, Position, Progress, Query, QueryAnswer, ReadIndexAnswer,
+    ReplicateLogRequest, ReplicateLogResponse, ResultsWanted, SealHistory, Snapshot, SnapshotChunk, Start,
+    TakeSnapshot, start,
 };
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::version::VERSION_KEY;
+use raftlog_replicate_log::{LogOperation, PackedOperations, ToReplicator};
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -31,6 +31,8 @@ use tonic::{Request, Status};
 
 use crate::program::WAIT_TIMEOUT;
 
+const TERM: Term = Term(1);
+
 /// An operation in the log of the mock node.
 #[derive(Clone)]
 pub(crate) struct MockOperation {
@@ -40,7 +42,7 @@ pub(crate) struct MockOperation {
     pub(crate) attributes_hash: u64,
     pub(crate) data: Bytes,
     /// The operations of a submission share it.
-    entry: Arc<LogEntry>,
+    entry: Arc<EntryOperations<'static>>,
 }
 
 /// The log of the mock node.
@@ -58,7 +60,13 @@ impl MockNodeLog {
 
     pub(crate) fn push(&mut self, data: impl Into<Bytes>) {
         let data = data.into();
-        self.append(Payload::Operation(PlainOperation { data, session: None }));
+        let (after, before) = self.end();
+        self.append(EntryOperations {
+            term: TERM,
+            last: after + 1,
+            running_hash: running_hash(before.running, after + 1, TERM, &data),
+            content: EntryContent::Plain(data),
+        });
     }
 
     /// Appends a submission, whose operations have these data.
@@ -66,21 +74,32 @@ impl MockNodeLog {
         let operations: Vec<_> = data.iter().map(|data| (envelope.clone(), data.clone())).collect();
         let operations = SubmissionOperations::new(&operations).unwrap();
         let submitter = SubmitterIdentity::new("cn:billing".into()).unwrap();
-        self.append(Payload::Submission(Submission::new(
-            operations,
-            submitter,
-            UnixMicros(77),
-        )));
+        let mut submission = Submission::new(operations, submitter, UnixMicros(77));
+        let (after, before) = self.end();
+        let hashes = submission.hashes(after, TERM, before).last().unwrap();
+        submission.attributes_hash = hashes.attributes;
+        submission.before = before;
+        self.append(EntryOperations {
+            term: TERM,
+            last: after + submission.operations.count(),
+            running_hash: hashes.running,
+            content: EntryContent::Submission(Cow::Owned(submission)),
+        });
     }
 
-    fn append(&mut self, payload: Payload) {
-        let mut state = ReplicatedState::default();
-        if let Some(last) = self.0.last() {
-            state.operation_index = OperationIndex(last.index);
-            state.running_hash = last.running_hash;
-            state.attributes_hash = last.attributes_hash;
-        }
-        let entry = Arc::new(state.next_entry(LogIndex(state.operation_index.0 + 1), Term(1), payload));
+    /// The index and the hashes of the last operation.
+    fn end(&self) -> (OperationIndex, ChainedHashes) {
+        self.0.last().map_or_default(|last| {
+            let hashes = ChainedHashes {
+                running: last.running_hash,
+                attributes: last.attributes_hash,
+            };
+            (OperationIndex(last.index), hashes)
+        })
+    }
+
+    fn append(&mut self, entry: EntryOperations<'static>) {
+        let entry = Arc::new(entry);
         let mut operations = Vec::new();
         LogOperation::extend_from(&mut operations, &entry);
         self.0
@@ -107,21 +126,12 @@ impl MockNodeLog {
 }
 
 /// The message with these entries, which need not be valid.
-pub(crate) fn feed_of<'a>(
-    entries: impl IntoIterator<Item = &'a LogEntry>,
-    first_index: u64,
-    commit_index: u64,
-) -> Message {
-    let mut packed = Vec::new();
-    for entry in entries {
-        packed::put(entry, &mut packed);
-    }
-    Message::PackedFeed(PackedFeed {
-        entries: packed.into(),
-        first_index,
-        commit_index,
-        ..PackedFeed::default()
-    })
+pub(crate) fn feed_of(entries: &[EntryOperations<'_>], first_index: u64, commit_index: u64) -> Message {
+    let feed = ToReplicator::Feed {
+        operations: PackedOperations::new(entries.iter().cloned(), OperationIndex(first_index)),
+        commit: OperationIndex(commit_index),
+    };
+    feed.encode().message.unwrap()
 }
 
 /// The identity of a node.
@@ -297,9 +307,11 @@ impl MockNode {
     /// Feeds consecutive operations. Like a real node, it also sends the rest of the last submission.
     pub(crate) async fn feed(&self, operations: &[MockOperation], commit_index: u64) {
         let of_entries = operations.chunk_by(|one, next| Arc::ptr_eq(&one.entry, &next.entry));
-        let entries = of_entries.map(|operations| &*operations[0].entry);
+        let entries: Vec<_> = of_entries
+            .map(|operations| (*operations[0].entry).clone())
+            .collect();
         let first_index = operations.first().map_or(0, |first| first.index);
-        self.send(feed_of(entries, first_index, commit_index)).await;
+        self.send(feed_of(&entries, first_index, commit_index)).await;
     }
 
     /// Returns the next response, or the error that ended the stream. Statuses of the executor are stored. While clients watch, requests

@@ -1,6 +1,6 @@
 //! The scheduler in the real binary: parallel attempts, early responses, and the window.
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use tempfile::TempDir;
 
 use crate::http_executor::start;

@@ -1,8 +1,8 @@
 //! The executor `state-machine`: operations are applied exactly once, with results, while processes are restarted.
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::SubmissionContentHash;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::submission::SubmissionContentHash;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;

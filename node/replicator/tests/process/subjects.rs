@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::replicate_log_request::Message;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::WatchRequest;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_replicate_log::version::VERSION_KEY;
 use raftlog_version::VERSION;
 use tonic::Code;

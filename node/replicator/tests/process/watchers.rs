@@ -2,11 +2,11 @@
 
 use std::process::{Command, Stdio};
 
+use raftlog_model::feature::FeatureLevel;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
-use raftlog_raft::feature::FeatureLevel;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 

@@ -14,8 +14,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_model::clock::{JUMP_WAIT_MAX, STEP_MAX};
+use raftlog_model::ids::{MemberId, Term};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{MemberId, Term};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::clock_corrections::LogTimeErrorDetector;
@@ -26,11 +27,6 @@ const ESTIMATE_INTERVAL: Duration = Duration::from_millis(100);
 /// Messages take time, so equal clocks seem to be behind the local clock. If the local clock is ahead of a median by less than this, it
 /// replaces that median.
 const DELAY_MAX_MICROS: i128 = 100_000;
-/// A step up to this size is followed at once.
-pub const STEP_MAX: Duration = Duration::from_secs(1);
-/// A jump is followed once it has lasted as long as it is large, or this long. By default, chrony and ntpd ask their servers again within
-/// 1,024 seconds.
-pub const JUMP_WAIT_MAX: Duration = Duration::from_mins(20);
 /// No clock is trusted while the medians differ by more. Either may be the wrong one, and its correction must not count as a jump.
 const DISAGREEMENT_MAX: Duration = Duration::from_mins(1);
 /// A log that is ahead of the clocks loses one part in this many of the time that passes.

@@ -2,13 +2,12 @@
 //! without that level. Logs and snapshots of version 0.5.0 have both, and all members have to reach the same state from them. No leader of
 //! this version appends such a call.
 
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::expiry::EXPIRE_SUBJECT;
+use raftlog_model::schedule::SCHEDULE_PREFIX;
+use raftlog_model::submission::Submission;
+use raftlog_model::table::KvTableGroupChange;
 use raftlog_time::UnixMicros;
-
-use crate::attributes::EncodedSubjectAndHeaders;
-use crate::entry::Submission;
-use crate::expiry::EXPIRE_SUBJECT;
-use crate::schedule::SCHEDULE_PREFIX;
-use crate::table::KvTableGroupChange;
 
 /// The first bytes of all keys that a consumer can have at feature level 5.
 const UNGATED_KEYS: &[u8] = b"spqwluedrh";
@@ -67,22 +66,18 @@ impl FeatureGateState {
     }
 }
 
-impl Submission {
-    /// Whether it has an `$expire` operation, or an operation of a schedule.
-    pub(crate) fn uses_gated_feature(&self) -> bool {
-        !self.operations.is_plain()
-            && self.operations.parts().any(|(envelope, _)| {
-                let subject = EncodedSubjectAndHeaders::subject_of(envelope);
-                subject == EXPIRE_SUBJECT.as_bytes() || subject.starts_with(SCHEDULE_PREFIX)
-            })
-    }
+/// Whether a submission has an `$expire` operation, or an operation of a schedule.
+pub(crate) fn has_gated_operation(submission: &Submission) -> bool {
+    !submission.operations.is_plain()
+        && submission.operations.parts().any(|(envelope, _)| {
+            let subject = EncodedSubjectAndHeaders::subject_of(envelope);
+            subject == EXPIRE_SUBJECT.as_bytes() || subject.starts_with(SCHEDULE_PREFIX)
+        })
 }
 
-impl KvTableGroupChange {
-    /// Whether it stores a key of feature level 6. Rows of the pool have such a key too.
-    pub fn uses_gated_feature(&self) -> bool {
-        let stored = self.values.iter().filter(|(_, value)| value.is_some());
-        let mut kinds = stored.filter_map(|(key, _)| key.first());
-        kinds.any(|kind| !UNGATED_KEYS.contains(kind))
-    }
+/// Whether a change stores a key of feature level 6. Rows of the pool have such a key too.
+pub fn stores_gated_key(change: &KvTableGroupChange) -> bool {
+    let stored = change.values.iter().filter(|(_, value)| value.is_some());
+    let mut kinds = stored.filter_map(|(key, _)| key.first());
+    kinds.any(|kind| !UNGATED_KEYS.contains(kind))
 }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::codec::{LogDecodeError, get_u64};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use raftlog_time::UnixMicros;
-
-use crate::codec::{LogDecodeError, get_u64};
 
 /// The limit on keys is this multiple of the limit on sessions, so 500,000 in binaries. Tests lower both limits together.
 pub const KEYS_PER_SESSION: usize = 5;
@@ -24,34 +24,6 @@ const STEPS: u32 = 600;
 const HELD_BACK_DIVISOR: usize = 2;
 /// The length of a step: a leader that has rejected a new key has space again after this time.
 pub const KEY_STEP: Duration = KEY_AGE_MIN.checked_div(STEPS).expect("there are steps");
-
-/// 128 bits of a cryptographic hash.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct IdempotencyDigest(pub [u64; 2]);
-
-/// The idempotency key of a submission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IdempotencyKeyFingerprint {
-    /// Hash of the key and of the client's identity.
-    pub key: IdempotencyDigest,
-    /// Hash of the data, subjects and headers. Entries from feature level 5 on have the hash without trace contexts.
-    pub content: IdempotencyDigest,
-}
-
-impl IdempotencyKeyFingerprint {
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        for half in [self.key.0, self.content.0].as_flattened() {
-            out.put_u64_le(*half);
-        }
-    }
-
-    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
-        Ok(Self {
-            key: IdempotencyDigest([get_u64(from)?, get_u64(from)?]),
-            content: IdempotencyDigest([get_u64(from)?, get_u64(from)?]),
-        })
-    }
-}
 
 /// The submission that used a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 //! [`RaftApplication`](raftlog_raft::RaftApplication) it is.
 //!
 //! - [`entry`] has the kinds of entries. The [replicated state](replicated_state) is a function of them alone: [sessions](session),
-//!   idempotency [keys], the [parked] set, the [table] of consumers, time and hashes. A rule that changes it waits for a
-//!   [feature level](raftlog_raft::feature).
+//!   idempotency [keys], the [parked](raftlog_model::parked) set, the [table](raftlog_model::table) of consumers, time and hashes. A rule that changes it waits for a
+//!   [feature level](raftlog_model::feature).
 //! - [`RaftReplica`] is the consensus of one member together with this application. Whatever a client wants in the log is a
-//!   [`ProposalBatch`](proposal::ProposalBatch) to [`RaftReplica::submit`]. The leader adds ticks, [outputs], execution marks and checkpoints of its own.
+//!   [`ProposalBatch`](proposal::ProposalBatch) to [`RaftReplica::submit`]. The leader adds ticks, [outputs](raftlog_model::outputs), execution marks and checkpoints of its own.
 //!
 //! # Example
 //!
@@ -13,8 +13,8 @@
 //! use std::time::Duration;
 //! use raftlog_application::consensus::{ReplicaEffect, ReplicaLog};
 //! use raftlog_application::{RaftReplica, replicated_state::ReplicatedState};
-//! use raftlog_raft::{RaftConfig, durability::HardState, ids::{LogIndex, MemberId}};
-//! use raftlog_raft::membership::{MembershipConfig, RaftMember};
+//! use raftlog_model::{ids::{LogIndex, MemberId}, member::RaftMember};
+//! use raftlog_raft::{RaftConfig, durability::HardState, membership::MembershipConfig};
 //! use raftlog_time::MonotonicTime;
 //! use rand::SeedableRng;
 //!
@@ -37,34 +37,22 @@
 //! assert_eq!(raft.leader(), Some(id));
 //! ```
 
-pub mod archiver;
-pub mod attributes;
 mod clock;
 pub mod clock_corrections;
-pub mod codec;
 pub mod consensus;
 pub mod entry;
-pub mod expiry;
 pub mod feature_gate;
 pub mod keys;
 pub mod log_state;
-pub mod outputs;
-pub mod parked;
 pub mod proposal;
+pub mod recent_expiry;
 mod replica;
 pub mod replicated_state;
 pub mod restored;
 mod retained_keys;
-pub mod schedule;
 pub mod session;
 mod subjects;
-pub mod table;
 #[cfg(test)]
 mod tests;
-mod workers;
 
-pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
-pub use replica::{
-    ConsensusCallbacks, ERASE_SUBJECT, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome, TICK_SUBJECT,
-    expire_operation,
-};
+pub use replica::{ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome};

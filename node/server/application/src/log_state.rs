@@ -4,23 +4,24 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::parked::ParkedOperationSet;
+use raftlog_model::submission::{ClientSessionSequence, IdempotencyDigest};
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::log::{LastCompactedEntryInfo, RaftLogState};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::entry::{ClientSessionSequence, LogEntry, Payload};
-use crate::expiry::RecentExpiryRecords;
+use crate::entry::{LogEntry, Payload};
 use crate::feature_gate::FeatureGateState;
-use crate::keys::{IdempotencyDigest, IdempotencyKeyRecord};
-use crate::parked::ParkedOperationSet;
+use crate::keys::IdempotencyKeyRecord;
+use crate::recent_expiry::RecentExpiryRecords;
 use crate::replicated_state::{EntryValidationError, ReplicatedState, ReplicatedStateUndo};
 use crate::retained_keys::RetainedIdempotencyKeys;
 use crate::session::{self, OlderSessionResponses, SessionSequenceStatus};
-use crate::table::ReplicatedKvTable;
 
 /// The state after the last entry, committed or not.
 #[derive(Debug, Default)]

@@ -1,15 +1,17 @@
 //! The requests by which clients ask for entries in the log, and the responses to them. Every call of the API that appends is a [`ProposalBatch`].
 
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::ids::{LogIndex, OperationIndex, RequestId, Term};
+use raftlog_model::schedule::ScheduleUse;
+use raftlog_model::submission::{
+    ClientSessionSequence, IdempotencyDigest, IdempotencyKeyFingerprint, SubmissionOperations,
+};
 use raftlog_raft::ExhaustedStorageKind;
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_raft::membership::LeaderInfo;
 use raftlog_time::UnixMicros;
 use smallvec::SmallVec;
 
-use crate::attributes::SubmitterIdentity;
-use crate::entry::{ClientSessionSequence, PlainOperation, SubmissionOperations};
-use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
-use crate::schedule::ScheduleUse;
+use crate::entry::PlainOperation;
 use crate::session::opened_id;
 
 /// Maximum number of conditions of a submission.
@@ -204,7 +206,7 @@ pub enum ProposalEffect {
         /// Log index of the entry.
         at: LogIndex,
     },
-    /// Ask the replicator for the [`crate::entry::SubmissionContentHash`] of a submission that the log no longer has; then pass it to
+    /// Ask the replicator for the [`raftlog_model::submission::SubmissionContentHash`] of a submission that the log no longer has; then pass it to
     /// [`crate::RaftReplica::first_copy_hashed`].
     HashFirstCopy {
         /// The proposal that repeats the operation's sequence or key.

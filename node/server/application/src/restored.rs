@@ -6,13 +6,14 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::ClientSessionSequence;
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
-use crate::entry::{ClientSessionSequence, Payload};
+use crate::entry::Payload;
 use crate::replicated_state::ReplicatedState;
 use crate::session::owner;
-use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 /// The ID of the reserved session. No client can use it.
 const SESSION: &str = owner::SEPARATOR;
@@ -24,22 +25,6 @@ pub fn stamp(last: OperationIndex) -> ClientSessionSequence {
         sequence: last.0,
         acknowledged_through: 0,
     }
-}
-
-/// The bits of a cluster's ID that tell whether it was made by an erasure. The others are always random.
-const ERASURE_BITS: u64 = 0xffff_ffff;
-
-/// The ID for a cluster whose restore erases operations of `parent`: its lower half is the inverse of the parent's. An erasure changes
-/// nothing else that a resume token without a hash could be compared with.
-pub fn id_after_erasure(parent: ClusterId, random: ClusterId) -> ClusterId {
-    let id = ((random.get() | 1) << ERASURE_BITS.count_ones()) | (!parent.get() & ERASURE_BITS);
-    ClusterId::new(id).expect("one bit is set")
-}
-
-/// Whether the ID is from [`id_after_erasure`]. That also holds for one random ID in four billion, whose readers then start again
-/// needlessly.
-pub fn is_after_erasure(cluster: ClusterId, parent: ClusterId) -> bool {
-    (cluster.get() ^ parent.get()) & ERASURE_BITS == ERASURE_BITS
 }
 
 impl ReplicatedState {
@@ -74,7 +59,7 @@ impl ReplicatedState {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{LogIndex, Term};
+    use raftlog_model::ids::{ClusterId, LogIndex, Term};
     use raftlog_raft::membership::MembershipConfig;
 
     use super::*;

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::IdempotencyDigest;
 use raftlog_time::MonotonicTime;
 
-use crate::keys::{IdempotencyDigest, IdempotencyKeyRecord, IdempotencyKeyTable, KEY_AGE_MAX};
+use crate::keys::{IdempotencyKeyRecord, IdempotencyKeyTable, KEY_AGE_MAX};
 
 /// The commit index is sampled at most this often, which limits the samples to 1,441.
 const SAMPLE_INTERVAL: Duration = Duration::from_mins(1);
@@ -95,10 +96,10 @@ impl RetainedIdempotencyKeys {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::submission::IdempotencyKeyFingerprint;
     use raftlog_time::UnixMicros;
 
     use super::*;
-    use crate::keys::IdempotencyKeyFingerprint;
 
     const LIMIT: usize = 3;
     const DAY: u64 = 86_400_000_000;

@@ -8,13 +8,13 @@
 
 use std::collections::HashMap;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
+use raftlog_model::ids::OperationIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::attributes::EncodedSubjectAndHeaders;
 use crate::consensus::ReplicaLog;
 use crate::entry::LogEntry;
-use crate::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};
 
 /// Subjects are kept as hashes, so that their length does not matter. A collision would make a condition fail, never hold.
 type SubjectTableGeneration = HashMap<[u8; 16], OperationIndex>;

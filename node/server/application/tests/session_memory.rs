@@ -2,9 +2,9 @@
 
 mod resident;
 
-use raftlog_application::entry::ClientSessionSequence;
 use raftlog_application::session::{RESPONSES_PER_SESSION_MAX, SessionTable};
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
+use raftlog_model::submission::ClientSessionSequence;
 
 use resident::resident_bytes;
 

@@ -5,10 +5,11 @@ mod resident;
 use std::sync::Arc;
 
 use raftlog_application::consensus::ReplicaLog;
-use raftlog_application::entry::{ClientSessionSequence, Payload, PlainOperation};
+use raftlog_application::entry::{Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::session::{RESPONSES_PER_SESSION_MAX, SessionTable};
-use raftlog_raft::ids::Term;
+use raftlog_model::ids::Term;
+use raftlog_model::submission::ClientSessionSequence;
 
 use resident::resident_bytes;
 

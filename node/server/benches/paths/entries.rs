@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use raftlog_application::consensus::{ReplicaLog, WallClock};
-use raftlog_application::entry::{
-    self, ClientSessionSequence, LogEntry, Payload, PlainOperation, Submission,
-};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, MemberId, Term};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, MemberId, Term};
+use raftlog_model::member::RaftMember;
+use raftlog_model::submission::{ClientSessionSequence, Submission, SubmissionOperations};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::UnixMicros;
 
@@ -121,9 +121,8 @@ impl EntryGenerator {
             LogIndex(1) => Payload::FeatureLevel(LEVEL),
             _ => {
                 let PlainOperation { data, session } = self.operations.next();
-                let operations =
-                    entry::SubmissionOperations::new(&[(EncodedSubjectAndHeaders::default(), data)])
-                        .expect("it is within the limits");
+                let operations = SubmissionOperations::new(&[(EncodedSubjectAndHeaders::default(), data)])
+                    .expect("it is within the limits");
                 Payload::Submission(Submission {
                     session,
                     ..Submission::new(operations, SubmitterIdentity::default(), WALL_CLOCK)

@@ -7,9 +7,9 @@ use raftlog_application::RaftReplica;
 use raftlog_application::consensus::{
     ReplicaAppendEntries, ReplicaEffect, ReplicaMessage, ReplicaMessageBody,
 };
+use raftlog_model::ids::LogIndex;
 use raftlog_raft::RaftConfig;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaAppendEntries;
-use raftlog_raft::ids::{ClusterId, LogIndex};
+use raftlog_model::ids::{ClusterId, LogIndex};
 use raftlog_server::fuzzing::{self, PeerMessageKind};
 
 use super::HotPathBench;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_proto::v1::StateResults;
-use raftlog_raft::ids::{MemberId, OperationIndex};
 
 /// The ID of a state that is older than the process of its replicator.
 const INHERITED_STATE: u64 = 0;

@@ -6,7 +6,7 @@
 //! the new member's.
 
 use raftlog_application::consensus::ReplicaLog;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;

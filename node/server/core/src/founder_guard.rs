@@ -2,8 +2,8 @@
 //! so only their calls tell it of them. It [listens for those](crate::joining::formation) before it forms a cluster, and stops if one comes
 //! later. A file remembers the call, because the members may be out of reach at the next start.
 
-use raftlog_raft::ids::ClusterId;
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::ClusterId;
+use raftlog_model::member::RaftMember;
 use raftlog_storage::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use raftlog_time::MonotonicTime;
 

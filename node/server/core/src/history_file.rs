@@ -4,7 +4,7 @@
 //! The node compares each replicator that connects with it, and so notices one that was emptied.
 
 use bytes::{Buf as _, BufMut as _};
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp, DiskOpId, StorageOpenError};
 

@@ -4,10 +4,11 @@
 //! The log gets its first batch, then the identity file records the membership, and only then does the node act as a member.
 
 use raftlog_application::entry::LogEntry;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, RequestId};
+use raftlog_model::member::RaftMember;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_storage::{WalAppend, WalEvent};
 use raftlog_time::MonotonicTime;
 

@@ -31,9 +31,9 @@ mod store;
 mod tests;
 
 use raftlog_application::RaftReplica;
-use raftlog_application::archiver::LatestArchiverCalls;
 use raftlog_application::entry::LogEntry;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
+use raftlog_model::archiver::LatestArchiverCalls;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::snapshots::SnapshotStoreEvent;
 use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome, WalEvent};

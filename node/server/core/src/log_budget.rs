@@ -1,6 +1,6 @@
 //! Limits on the size of a node's log, derived from the snapshot policy and the size of the volume.
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError};
 
 use super::api::SnapshotPolicy;

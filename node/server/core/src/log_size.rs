@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use raftlog_application::entry::{LogEntry, Payload};
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 
 /// Sums of entry weights and batch overhead, accurate to one stride. Truncated entries no longer count, although they stay on disk
 /// until their segment is removed: they are few, because each truncation takes an election.
@@ -148,7 +148,7 @@ impl LogSizeEstimator {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::effect::RaftNotice;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 
 /// One event. Its `Display` is the whole line.
 #[derive(Debug, Clone, PartialEq, Eq)]

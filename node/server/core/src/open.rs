@@ -1,10 +1,11 @@
 //! Opens a node's data directory and starts the node in the state that the directory holds.
 
 use raftlog_application::RaftReplica;
-use raftlog_application::archiver::LatestArchiverCalls;
+use raftlog_model::archiver::LatestArchiverCalls;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_model::member::RaftMember;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 use raftlog_storage::{DiskBackend, StorageOpenError};
 use raftlog_time::MonotonicTime;

@@ -8,12 +8,14 @@
 use std::path::Path;
 
 use raftlog_application::entry::LogEntry;
-use raftlog_application::replicated_state::{RecoverySourceCluster, ReplicatedState, ReplicatedStateDecoder};
-use raftlog_application::table::ReplicatedKvTable;
+use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{ClusterId, MemberId};
+use raftlog_model::lineage::RecoverySourceCluster;
+use raftlog_model::member::RaftMember;
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::{DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind};
 use raftlog_storage::snapshots::{

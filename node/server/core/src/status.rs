@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_time::MonotonicTime;
 
 use super::api::{

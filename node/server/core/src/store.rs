@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_application::clock_corrections::ClockJumpHistory;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreEvent, StoredSnapshotManifest};
 use raftlog_storage::{

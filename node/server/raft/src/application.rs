@@ -3,10 +3,10 @@
 
 use std::fmt::Debug;
 
+use raftlog_model::ids::{MemberId, Term};
 use raftlog_time::MonotonicTime;
 
 use crate::effect::RaftEffect;
-use crate::ids::{MemberId, Term};
 use crate::log::{RaftEntry, RaftLog, RaftLogState};
 use crate::message::RaftMessage;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::feature::FeatureLevelRange;
-use crate::ids::{MemberId, NodeNumber};
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::{MemberId, NodeNumber};
 
 /// The longest minimum election timeout that a voter accepts from a leader, as it grants no votes for that long after
 /// it has heard the leader.

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_model::ids::{LogIndex, MemberId, Term};
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
-
-use crate::ids::{LogIndex, MemberId, Term};
 
 /// Raft's persistent state other than the log (Raft figure 2), a commit index that speeds up recovery, and a timeout for leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -37,14 +37,12 @@
 //! - A member votes or acknowledges entries only after the write that this promises is on disk.
 //! - Messages may come from a corrupt or newer member: invalid messages are rejected and never cause a panic. Assertions
 //!   guard only invariants of this crate.
-//! - A rule that changes the meaning of an entry or of a message waits for a [feature level](feature).
+//! - A rule that changes the meaning of an entry or of a message waits for a [feature level](raftlog_model::feature).
 
 mod application;
 pub mod config;
 pub mod durability;
 pub mod effect;
-pub mod feature;
-pub mod ids;
 pub mod load;
 pub mod log;
 pub mod membership;

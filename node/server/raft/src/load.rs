@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
-
-use crate::ids::OperationIndex;
 
 /// The load is high once this many operations arrive within [`PERIOD`], which is 2,000 a second.
 pub const OPERATIONS_MAX: u64 = 100;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::feature::{FeatureLevel, FeatureLevelRange};
-use crate::ids::{LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex, Term};
 
 /// A message from one member to another, with entries `E` and an attachment `T`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,11 +10,16 @@ use std::time::Duration;
 use anyhow::bail;
 use raftlog_application::RaftReplica;
 use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
+use raftlog_core::{
+    FromReplicator, InstallSnapshot, InstallSnapshotResponse, NodeCore, NodeCoreStatus, NodeDiagnosticNotice,
+    NodeInput, NodeOutput, NodeStatusSummary, ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId,
+    SubjectLookupId, ToReplicator,
+};
+use raftlog_model::ids::{MemberId, NodeNumber};
 use raftlog_process::clock;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::ProposalCapacity;
-use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::message::AppendEntriesResponse;
 use raftlog_storage::{DiskCompletion, DiskIoOp, DiskOpId};
 use raftlog_time::MonotonicTime;
@@ -39,11 +44,6 @@ use crate::telemetry::lines;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::timings::NodeLatencyStats;
 use crate::wire::{self, RaftMessageEnvelope};
-use raftlog_core::{
-    FromReplicator, InstallSnapshot, InstallSnapshotResponse, NodeCore, NodeCoreStatus, NodeDiagnosticNotice,
-    NodeInput, NodeOutput, NodeStatusSummary, ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId,
-    SubjectLookupId, ToReplicator,
-};
 
 /// Maximum number of commands in a batch.
 const BATCH_INPUTS_MAX: usize = 1_024;

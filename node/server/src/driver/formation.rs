@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use raftlog_core::{NodeInput, PeerBootstrapState};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_raft::membership::RaftMember;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::transport::Channel;
 
@@ -14,7 +15,6 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::reach;
 use crate::wire;
-use raftlog_core::{NodeInput, PeerBootstrapState};
 
 /// Timeout of a call, including the connection attempt.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raftlog_core::{NodeRole, NodeStatusSummary};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// No log gets this long.
 const UNKNOWN: u64 = u64::MAX;

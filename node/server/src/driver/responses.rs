@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_raft::ids::MemberId;
+use raftlog_model::ids::MemberId;
 use tokio::sync::mpsc::WeakSender;
 
 use crate::grpc::rejection;

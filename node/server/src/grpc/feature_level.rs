@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use raftlog_core::{NodeInput, NodeRole};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use tonic::{Code, Status};
 
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::{forward, rejection};
 use crate::wire;
-use raftlog_core::{NodeInput, NodeRole};
 
 /// Maximum time for the call, and the default if the caller sets no deadline.
 const RAISE_TIMEOUT_MAX: Duration = Duration::from_secs(30);

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use raftlog_access::{AccessGuard, CallerIdentity, Permission};
+use raftlog_core::LeaderInfo;
+use raftlog_model::ids::{MemberId, NodeNumber};
 use raftlog_proto::http2::ABANDONED_CALLS_MAX;
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_trace::TraceContext;
 use tokio::sync::watch;
 use tonic::codegen::http::HeaderMap;
@@ -21,7 +22,6 @@ use crate::grpc::rejection;
 use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::connections::{PeerConnection, PeerConnectionPool};
-use raftlog_core::LeaderInfo;
 
 /// How long a forwarded request still waits for its response once another leader is known.
 const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(1);

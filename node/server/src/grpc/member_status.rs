@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::MemberId;
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{STATUS_OF_MEMBER, error, reason};
-use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::RaftMember;
 use raftlog_text::root_cause;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
+use raftlog_application::entry::PlainOperation;
 use raftlog_application::session::owner;
+use raftlog_model::submission::ClientSessionSequence;
 use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, error, reason, v1};
 use tonic::{Code, Status};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftlog_access::AccessGuard;
 use raftlog_access::status::StatusRedaction;
 use raftlog_core::{LeaderInfo, NodeInput, NodeRole};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{oneshot, watch};
 use tonic::transport::Channel;

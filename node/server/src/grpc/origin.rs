@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{CallerIdentity, PrefixAccessLimits};
-use raftlog_application::attributes::SubmitterIdentity;
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::ids::MemberId;
 use raftlog_net::listener::CallerConnection;
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::MemberId;
 use tokio::time::Instant;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Status};

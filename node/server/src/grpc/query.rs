@@ -3,10 +3,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use raftlog_core::{StateMachineHealth, StateMachineQuery, StateMachineQueryResult};
+use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::{QueryRequest, QueryResponse};
 use raftlog_proto::{QUERY_BYTES_MAX, error, reason};
-use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
@@ -14,7 +15,6 @@ use crate::grpc::operations::OperationsService;
 use crate::grpc::query_forward::QueryForwardOutcome;
 use crate::grpc::rejection;
 use crate::telemetry::metrics::InFlightCallGuard;
-use raftlog_core::{StateMachineHealth, StateMachineQuery, StateMachineQueryResult};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);

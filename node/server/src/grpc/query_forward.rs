@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::raft_client::RaftClient;
 use raftlog_proto::v1::{ForwardQueryRequest, QueryRequest, QueryResponse};
 use raftlog_proto::{QUERIES_MAX, error, reason};
-use raftlog_raft::membership::RaftMember;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Status};

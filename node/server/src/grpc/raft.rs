@@ -4,10 +4,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_core::NodeInput;
+use raftlog_model::ids::{MemberId, Term};
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::{self, raft_server::Raft};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::{MemberId, Term};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -24,7 +25,6 @@ use crate::replicator::member_history::HistoryRequestRouter;
 use crate::telemetry::lines;
 use crate::telemetry::metrics::{ErrorReasonLabel, NodeMetrics};
 use crate::wire;
-use raftlog_core::NodeInput;
 
 /// Maximum number of responses queued for a leader.
 const QUEUED_RESPONSES_MAX: usize = 256;

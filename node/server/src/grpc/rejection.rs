@@ -4,17 +4,16 @@ use std::fmt::Display;
 
 use raftlog_access::status::StatusRedaction;
 use raftlog_application::keys::KEY_STEP;
-use raftlog_proto::{ERROR_DOMAIN, error, reason};
-use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::NotExecutedReason;
-use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, StatusExt as _};
-
 use raftlog_core::{
     BootstrapRejection, ExecutorQueryRejection, LeaderInfo, LeaderTransferError, MembershipChangeRejection,
     ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, StateMachineQueryError,
     TakeSnapshotError,
 };
+use raftlog_model::ids::OperationIndex;
+use raftlog_proto::{ERROR_DOMAIN, error, reason};
+use raftlog_replicate_log::NotExecutedReason;
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The error for a proposal that failed.
 pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
@@ -427,13 +426,13 @@ fn condition_expired(cutoff: u64) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::LogIndex;
     use std::sync::Arc;
 
+    use raftlog_core::ReplicatorProgress;
+    use raftlog_model::ids::LogIndex;
     use raftlog_proto::v1;
 
     use super::*;
-    use raftlog_core::ReplicatorProgress;
 
     #[test]
     fn obstacles_to_execution_are_named() {
@@ -489,7 +488,7 @@ mod tests {
                 executor,
                 client_port: 6001,
                 directory_level: None,
-                feature_level: Some(raftlog_raft::feature::FeatureLevel::LATEST),
+                feature_level: Some(raftlog_model::feature::FeatureLevel::LATEST),
                 retain_all: false,
                 cap: None,
             };
@@ -545,7 +544,7 @@ mod tests {
                 reason::INVALID_CHANGE,
             ),
             (
-                MembershipChangeRejection::NotCaughtUp(raftlog_raft::ids::MemberId::new(1).unwrap()),
+                MembershipChangeRejection::NotCaughtUp(raftlog_model::ids::MemberId::new(1).unwrap()),
                 Code::FailedPrecondition,
                 reason::NOT_CAUGHT_UP,
             ),
@@ -624,7 +623,7 @@ mod tests {
     fn query_refusals_have_their_codes_and_reasons() {
         use StateMachineQueryError;
         let leader = LeaderInfo {
-            member_id: raftlog_raft::ids::MemberId::new(1).unwrap(),
+            member_id: raftlog_model::ids::MemberId::new(1).unwrap(),
             node: 1,
             client_address: "node1:5001".into(),
         };

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raftlog_raft::ids::{MemberId, NodeNumber};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_core::UnreachablePeer;
+use raftlog_model::ids::{MemberId, NodeNumber};
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 
 use crate::peers::connect::PeerDialer;
-use raftlog_core::UnreachablePeer;
 
 /// Maximum length of the reason why a member cannot be reached.
 const REASON_CHARS_MAX: usize = 300;
@@ -137,8 +138,9 @@ fn unreachable(member: &RaftMember, why: &str) -> UnreachablePeer {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::ids::LogIndex;
+
     use super::*;
-    use raftlog_raft::ids::LogIndex;
 
     fn member(id: u64) -> RaftMember {
         RaftMember {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_core::{NodeCoreStatus, NodeInput, NodeRole};
+use raftlog_model::ids::NodeNumber;
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::RaftMember;
 use raftlog_time::ExponentialBackoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -18,7 +19,6 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::reach::reach;
 use crate::wire;
-use raftlog_core::{NodeCoreStatus, NodeInput, NodeRole};
 
 /// Time until the first repetition, which doubles after each.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use raftlog_core::NodeInput;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use tonic::transport::Channel;
 
 use crate::peers::header;
 use crate::wire;
-use raftlog_core::NodeInput;
 
 /// The inputs for the core that follow from a call, or the reason why the connection is broken.
 pub(super) type PeerRpcResult = anyhow::Result<Vec<NodeInput>>;
@@ -97,7 +97,7 @@ fn failed(status: &tonic::Status) -> PeerRpcResult {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::ClusterId;
+    use raftlog_model::ids::ClusterId;
     use tonic::Status;
 
     use super::*;

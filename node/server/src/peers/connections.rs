@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftlog_core::NodeCoreStatus;
+use raftlog_model::ids::MemberId;
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::Header;
-use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::RaftMember;
 use raftlog_tls::ActiveTlsSettings;
 use tonic::transport::Channel;
 

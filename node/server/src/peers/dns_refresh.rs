@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use raftlog_model::ids::MemberId;
+use raftlog_model::member::RaftMember;
 use raftlog_net::dns::{DnsCache, name_in};
-use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use tokio::task::JoinSet;
 
 use crate::handle::NodeCoreHandle;
@@ -105,7 +106,7 @@ async fn look_up(host: &str) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{LogIndex, NodeNumber};
+    use raftlog_model::ids::{LogIndex, NodeNumber};
 
     use super::*;
 

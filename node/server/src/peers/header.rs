@@ -1,7 +1,7 @@
 //! Checks the header of Raft messages, which carries the cluster ID and the IDs of sender and receiver; a mismatch is rejected.
 
+use raftlog_model::ids::{ClusterId, MemberId};
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::ids::{ClusterId, MemberId};
 use tonic::{Code, Status};
 
 /// Why a message is not for this node.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use raftlog_core::NodeInput;
+use raftlog_model::member::RaftMember;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::membership::RaftMember;
 use raftlog_time::{ExponentialBackoff, jitter};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -24,7 +25,6 @@ use crate::peers::snapshot_stream::{self, PeerSnapshotStream};
 use crate::peers::{header, reach};
 use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
 use crate::wire;
-use raftlog_core::NodeInput;
 
 /// Maximum number of concurrent unary calls to a peer: votes are requested one at a time.
 const CALLS_MAX: usize = 4;

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_core::UnreachablePeer;
+use raftlog_model::ids::MemberId;
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 use tokio::sync::{mpsc, watch};
 
 use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::link::{OutgoingRaftRequest, PeerMessageSenderTask};
 use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
-use raftlog_core::UnreachablePeer;
 
 /// Maximum number of messages queued for a peer. The node bounds the bytes of entries in flight; this bounds the rest.
 const QUEUED_MESSAGES_MAX: usize = 256;
@@ -182,11 +183,10 @@ fn peer_in(current: &MembershipConfig, previous: &MembershipConfig, id: MemberId
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::ids::LogIndex;
     use raftlog_process::volume::VolumeMonitor;
-    use raftlog_raft::ids::LogIndex;
-    use tokio::sync::watch;
-
     use raftlog_proto::v1;
+    use tokio::sync::watch;
 
     use super::*;
     use crate::telemetry::readiness::tests::follower;

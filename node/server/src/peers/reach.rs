@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use raftlog_core::NodeCoreStatus;
+use raftlog_model::ids::ClusterId;
+use raftlog_model::member::RaftMember;
 use raftlog_net::dns::DialedChannel;
 use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
-use raftlog_raft::ids::ClusterId;
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -16,7 +18,6 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::connect::PeerDialer;
 use crate::wire::AnnouncedAddresses;
-use raftlog_core::NodeCoreStatus;
 
 /// An address is tried alone for a quarter of the timeout. Then the next address is tried as well.
 const HEAD_START_PART: u32 = 4;
@@ -211,7 +212,7 @@ pub(crate) async fn status(channel: Channel) -> anyhow::Result<v1::NodeStatus> {
 mod tests {
     use std::sync::Arc;
 
-    use raftlog_raft::ids::{LogIndex, MemberId};
+    use raftlog_model::ids::{LogIndex, MemberId};
 
     use super::*;
     use crate::telemetry::readiness::tests::follower;

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use raftlog_core::NodeInput;
+use raftlog_model::ids::MemberId;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::ids::MemberId;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,7 +17,6 @@ use tonic::transport::Channel;
 use crate::handle::NodeCoreHandle;
 use crate::peers::header;
 use crate::wire;
-use raftlog_core::NodeInput;
 
 /// Maximum number of messages queued for the connection: more than the node has in flight to a follower.
 const QUEUED_MESSAGES_MAX: usize = 32;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftlog_core::OfflineMember;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use serde_json::{Value, json};
 
 use super::replicator::{ReplicatorDirectoryContents, ReplicatorLogContinuity};

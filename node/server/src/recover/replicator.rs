@@ -4,10 +4,10 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raftlog_application::restored::is_after_erasure;
 use raftlog_core::{MemberIdentity, OfflineMember};
 use raftlog_history::{HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError, file_of, fork};
-use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_model::lineage::is_after_erasure;
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 use raftlog_storage::{DiskBackend as _, FileSystemDiskBackend, quarantine};

@@ -11,8 +11,8 @@ use raftlog_core::{
     NodeCoreStatus, NodeInput, ReplicatorStreamEvent, StateMachineDivergenceDetector,
     StateMachineDivergenceVerdict, StateMachineHealth,
 };
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::relayed::UNCHECKED;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use raftlog_core::{HistoryCopyRequest, NodeInput};
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_replicate_log::history_requests::{CopyOperationsRequest, HistoryRpc as _};
 use tokio::time::timeout;

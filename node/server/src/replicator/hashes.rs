@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use raftlog_core::{NodeInput, RequestId};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::HASHED_OPERATIONS_MAX;
 use raftlog_proto::v1::HashOperationsRequest;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
-use raftlog_raft::ids::OperationIndex;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 

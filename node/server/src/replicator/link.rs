@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::AccessGuard;
+use raftlog_core::{NodeInput, ReplicatorStreamCloseReason, ReplicatorStreamEvent, ToReplicator};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_net::dns::DialedChannel;
 use raftlog_process::clock;
 use raftlog_proto::MESSAGE_BYTES_MAX;
@@ -12,7 +14,6 @@ use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::archivers;
 use raftlog_replicate_log::relayed::{AFFORDABLE_POOL_SIZE, REJECTS_ERASURE, STAYS_OPEN};
 use raftlog_replicate_log::version::{VERSION_KEY, VersionMismatch};
@@ -35,7 +36,6 @@ use crate::replicator::member_history::HistoryRequestRouter;
 use crate::replicator::results::{ExecutionResultWaiters, OperationExecutionOutcome};
 use crate::telemetry::lines::{RateLimitedRequestLogs, SendToReplicatorLogLine};
 use crate::telemetry::metrics::NodeMetrics;
-use raftlog_core::{NodeInput, ReplicatorStreamCloseReason, ReplicatorStreamEvent, ToReplicator};
 
 /// Maximum number of messages queued for the replicator; the node bounds their bytes.
 const QUEUED_MESSAGES_MAX: usize = 256;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftlog_core::{NodeCoreStatus, NodeInput, NodeRole, ReplicatorStreamEvent};
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{HistoryRpc as _, MemberCutoffsRequest};
 use tokio::time::{sleep, timeout};

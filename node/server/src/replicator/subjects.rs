@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use raftlog_core::{AppendCondition, NodeInput, SubjectLookupId, SubjectLookupResponse};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, v1};
-use raftlog_raft::ids::OperationIndex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 

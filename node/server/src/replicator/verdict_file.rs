@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use tokio::fs;
 use tokio::io::AsyncWriteExt as _;
 

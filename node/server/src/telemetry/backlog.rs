@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ExecutionBacklog, ExecutionPace};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 /// An executor that completes nothing for this long, although operations wait, has stalled.

@@ -3,11 +3,10 @@
 use std::collections::VecDeque;
 
 use prometheus_client::metrics::histogram::Histogram;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_core::{NodeCore, NodeRole, NodeStatusSummary};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_time::MonotonicTime;
 use raftlog_trace::{Kind, Span, TraceContext, operations};
-
-use raftlog_core::{NodeCore, NodeRole, NodeStatusSummary};
 
 use super::timings::CommitLatencyTotals;
 

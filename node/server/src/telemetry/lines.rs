@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::LazyLock;
 
+use raftlog_model::ids::{MemberId, NodeNumber, Term};
 use raftlog_process::systemd::LogDestination;
-use raftlog_raft::ids::{MemberId, NodeNumber, Term};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLogLine, RateLimitedLogger, SuppressedLogLineMetrics};
 use tokio::runtime::Handle;

@@ -10,15 +10,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use raftlog_application::keys::KEY_AGE_MAX;
+use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole};
+use raftlog_model::feature::FeatureLevelBlocker;
+use raftlog_model::ids::NodeNumber;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_proto::v1;
-use raftlog_raft::feature::FeatureLevelBlocker;
-use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::DiskIoOp;
 use raftlog_time::UnixMicros;
 
 use crate::forecast::MemberVolumeForecasts;
-use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole};
 
 /// An unsigned gauge.
 pub(crate) type UnsignedGauge = Gauge<u64, AtomicU64>;
@@ -597,9 +597,10 @@ impl Drop for InFlightCallGuard<'_> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::ids::Term;
+
     use super::*;
     use crate::telemetry::readiness::tests::{catching_up, follower, snapshot_failure};
-    use raftlog_raft::ids::Term;
 
     #[test]
     fn scrapes_show_clocks_the_age_of_keys_and_a_member_that_holds_the_level_back() {

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raftlog_application::attributes::resembles_prefix;
 use raftlog_core::AppendCondition;
+use raftlog_model::attributes::resembles_prefix;
 use raftlog_process::clock;
 use raftlog_time::MonotonicTime;
 

@@ -26,12 +26,13 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use raftlog_access::status::StatusRedaction;
 use raftlog_access::{AccessGuard, CallerIdentity};
+use raftlog_core::NodeCoreStatus;
 use raftlog_health::history::HistoryStatusJson;
 use raftlog_health::volume::VolumeForecastJson;
 use raftlog_http_api::{KnownLeaderJson, NodeStatusJson};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde_json::{Value, json};
 
@@ -41,7 +42,6 @@ use crate::lifecycle::ShutdownTokens;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::readiness;
 use crate::wire;
-use raftlog_core::NodeCoreStatus;
 
 /// Serves the health, metrics and status endpoints of a node.
 pub(crate) struct NodeMonitoringEndpoints {

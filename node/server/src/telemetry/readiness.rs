@@ -4,14 +4,13 @@
 
 use std::fmt::Write as _;
 
-use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
-use raftlog_telemetry::http::ProbeResult;
-
 use raftlog_core::{
     HistoryState, MemberProgress, NodeCoreStatus, NodeRole, SnapshotFailure, UnreachablePeer,
 };
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
+use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
+use raftlog_telemetry::http::ProbeResult;
 
 /// Maximum number of unreachable members in the reason.
 const UNREACHABLE_SHOWN_MAX: usize = 8;
@@ -236,12 +235,12 @@ pub(crate) mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use raftlog_application::archiver::LatestArchiverCalls;
-    use raftlog_raft::feature::FeatureLevelRange;
-    use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
+    use raftlog_core::{LeaderInfo, ObservedReplicatorStatus, ReadIndexCounts, ReplicatorProgress};
+    use raftlog_model::archiver::LatestArchiverCalls;
+    use raftlog_model::feature::FeatureLevelRange;
+    use raftlog_model::ids::{ClusterId, LogIndex, MemberId, Term};
 
     use super::*;
-    use raftlog_core::{LeaderInfo, ObservedReplicatorStatus, ReadIndexCounts, ReplicatorProgress};
 
     pub(crate) fn follower() -> NodeCoreStatus {
         NodeCoreStatus {

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftlog_core::{NodeCoreStatus, NodeRole, NodeStatusSummary};
+use raftlog_model::ids::Term;
 use raftlog_proto::v1::ExecutionBacklog;
-use raftlog_raft::ids::Term;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::ExecutionBacklogTracker;

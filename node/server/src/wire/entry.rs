@@ -1,10 +1,9 @@
 //! Entries of the log.
 
-use raftlog_application::entry::{
-    CLIENT_ID_BYTES_MAX, ClientSessionSequence, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation,
-};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
+use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_model::submission::{CLIENT_ID_BYTES_MAX, ClientSessionSequence, OPERATION_BYTES_MAX};
 use raftlog_proto::v1::{self, entry::Kind};
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
 use super::member::{configuration_from_wire, configuration_to_wire};
 use super::{MalformedMessageError, feature_level};

@@ -1,13 +1,14 @@
 //! Members and configurations.
 
+use raftlog_core::{LeaderInfo, MembershipChange, RequestId};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::change::{MEMBERS_MAX, MemberChangeStep};
-use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
+use raftlog_raft::membership::{MembershipConfig, OldVoter};
 
 use super::{MalformedMessageError, header};
 use crate::config::is_address;
-use raftlog_core::{LeaderInfo, MembershipChange, RequestId};
 
 /// Maximum length of an address.
 const ADDRESS_BYTES_MAX: usize = 512;

@@ -25,10 +25,10 @@ pub(crate) use snapshot::{
 };
 pub(crate) use status::{blocker_to_wire, history_to_wire, peer_report, status_to_wire};
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, MemberId};
 use raftlog_proto::v1;
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId};
 use thiserror::Error;
 use tonic::Code;
 

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use raftlog_application::entry::{ClientSessionSequence, LogEntry, Payload, PlainOperation, packed};
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation, packed};
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::submission::ClientSessionSequence;
 
 use super::MalformedMessageError;
 use super::entry::{check_lengths, entry_from_wire, entry_to_wire};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use raftlog_application::clock_corrections::ClockJumpHistory;
 use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody, WallClock};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_proto::v1;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::message::{
     AppendEntriesResponse, LogConflict, LogPosition, READS_MAX, ReadIndexResponse, ReportedExecutor,
     RequestVote, RunningHashAtEntry, StorageFullStatus, VoteResponse,
@@ -486,11 +486,11 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
     use prost::Message as _;
-    use raftlog_application::attributes::{self, SubmitterIdentity};
-    use raftlog_application::entry::{
-        ClientSessionSequence, LogEntry, Payload, PlainOperation, Submission, SubmissionOperations,
-    };
-    use raftlog_raft::membership::{MembershipConfig, RaftMember};
+    use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
+    use raftlog_model::attributes::{self, SubmitterIdentity};
+    use raftlog_model::member::RaftMember;
+    use raftlog_model::submission::{ClientSessionSequence, Submission, SubmissionOperations};
+    use raftlog_raft::membership::MembershipConfig;
 
     use super::*;
 

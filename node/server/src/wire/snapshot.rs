@@ -1,10 +1,14 @@
 //! Snapshots between members. [`crate::peers::header`] has already checked the cluster and the members in the headers.
 
+use raftlog_core::{
+    HistoryOffer, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, RetainedHistoryStart,
+    SnapshotId, SnapshotPart,
+};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_proto::v1;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{parent_from_wire, parent_to_wire};
 use raftlog_storage::snapshots::{
     DATA_BYTES_MAX, METADATA_BYTES_MAX, SnapshotChecksum, StoredSnapshotManifest,
@@ -13,10 +17,6 @@ use raftlog_storage::snapshots::{
 use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;
 use super::{MalformedMessageError, header};
-use raftlog_core::{
-    HistoryOffer, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, RetainedHistoryStart,
-    SnapshotId, SnapshotPart,
-};
 
 /// Maximum bytes of data in a message.
 const PART_BYTES_MAX: usize = 1 << 20;

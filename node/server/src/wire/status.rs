@@ -1,10 +1,11 @@
 //! The status of a node, for clients and peers.
 
 use raftlog_access::AccessGuard;
+use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole, PeerBootstrapState};
+use raftlog_model::feature::FeatureLevelBlocker;
+use raftlog_model::ids::{ClusterId, MemberId};
 use raftlog_process::clock;
 use raftlog_proto::v1;
-use raftlog_raft::feature::FeatureLevelBlocker;
-use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_replicate_log::archivers;
 
 use super::MalformedMessageError;
@@ -13,7 +14,6 @@ use super::raft::level_to_wire;
 use crate::config::NodeServerConfig;
 use crate::handle::NodeCoreHandle;
 use crate::telemetry::readiness;
-use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole, PeerBootstrapState};
 
 /// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
 pub(crate) fn status_to_wire(

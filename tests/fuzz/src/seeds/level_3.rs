@@ -1,11 +1,6 @@
 //! The seeds with submissions and attributes.
 
 use prost::Message as _;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use raftlog_application::entry::{
-    ClientSessionSequence, LogEntry, Payload, Submission, SubmissionOperations,
-};
-use raftlog_application::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_archive::object::{ArchiveObjectFormat, ArchivePosition};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
@@ -14,12 +9,15 @@ use raftlog_history::OperationRecord;
 use raftlog_history::subjects::fuzzing::subject_file_seed;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_time::UnixMicros;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::submission::{ClientSessionSequence, Submission, SubmissionOperations, IdempotencyDigest, IdempotencyKeyFingerprint};
+use raftlog_application::entry::{LogEntry, Payload};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, Term};
 
 use super::{
     capped_follower, encode_replicate_request, encoded, feed, member, node_hello, start, submit, wal_batch,
@@ -103,7 +101,7 @@ fn log() -> (Vec<LogEntry>, ReplicatedState) {
 fn operations() -> Vec<LogOperation> {
     let mut operations = Vec::new();
     for entry in log().0 {
-        LogOperation::extend_from(&mut operations, &entry);
+        LogOperation::extend_from(&mut operations, &entry.operations());
     }
     operations
 }
@@ -274,8 +272,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
 #[cfg(test)]
 mod tests {
     use raftlog_history::subjects::fuzzing::subject_file;
-
-    use raftlog_raft::ids::OperationIndex;
+    use raftlog_model::ids::OperationIndex;
 
     use super::*;
 

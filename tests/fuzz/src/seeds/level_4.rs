@@ -5,15 +5,15 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, LeaseAction};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
+use raftlog_model::table::ReplicatedKvTableDelta;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, Term};
 
 use super::{encode_replicate_request, encoded, member};
 use crate::consumers::{self, NAME, kind};

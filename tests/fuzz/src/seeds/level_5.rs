@@ -1,12 +1,12 @@
 //! The seeds with chunks of history, with named workers, and with the leases, waits and updates that they leave in the table of consumers.
 
-use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::segment;
 use raftlog_consumers::Request;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_replicate_log::erasure::make_tombstone;
+use raftlog_model::table::ReplicatedKvTableDelta;
 
 use super::level_3::archived;
 use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};

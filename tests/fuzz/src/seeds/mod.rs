@@ -14,12 +14,13 @@ use raftlog_history::OperationRecord;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_raft::membership::{MembershipConfig, OldVoter};
+use raftlog_model::member::RaftMember;
 
 use crate::{FuzzInputChunk, input, node, replicator, schedule, wal};
 
@@ -108,7 +109,7 @@ fn log_and_replicated_state() -> (Vec<LogEntry>, ReplicatedState) {
     let mut replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member(1)]));
     let operation = raftlog_application::entry::PlainOperation {
         data: "operation-1".into(),
-        session: Some(raftlog_application::entry::ClientSessionSequence {
+        session: Some(raftlog_model::submission::ClientSessionSequence {
             client_id: "client".into(),
             sequence: 1,
             acknowledged_through: 0,
@@ -193,7 +194,7 @@ fn first_operation() -> LogOperation {
     LogOperation {
         index: OperationIndex(1),
         term: Term(1),
-        running_hash: raftlog_application::entry::running_hash(0, OperationIndex(1), Term(1), b"operation-1"),
+        running_hash: raftlog_model::submission::running_hash(0, OperationIndex(1), Term(1), b"operation-1"),
         data: "operation-1".into(),
         attributes: None,
         is_erased: false,
@@ -283,7 +284,7 @@ fn start(action: v1::start::Action, commit_index: u64) -> Vec<u8> {
 /// A request with the operations of these entries, from the index `first` on.
 fn feed(entries: &[LogEntry], first: u64, commit: u64) -> FuzzInputChunk {
     let feed = ToReplicator::Feed {
-        operations: PackedOperations::new(entries.iter(), OperationIndex(first)),
+        operations: PackedOperations::new(entries.iter().map(LogEntry::operations), OperationIndex(first)),
         commit: OperationIndex(commit),
     };
     FuzzInputChunk::new(replicator::kind::REQUEST, feed.encode().encode_to_vec())
@@ -398,7 +399,7 @@ fn wire_entry(entry: LogEntry) -> v1::Entry {
         Payload::Operation(operation) => {
             let stamp = operation
                 .session
-                .unwrap_or(raftlog_application::entry::ClientSessionSequence {
+                .unwrap_or(raftlog_model::submission::ClientSessionSequence {
                     client_id: "".into(),
                     sequence: 0,
                     acknowledged_through: 0,

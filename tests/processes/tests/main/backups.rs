@@ -1,5 +1,8 @@
 //! Snapshot files: saved from a running cluster, and restored after the loss of all nodes.
 
+use std::fs;
+use std::path::Path;
+
 use processes::api;
 use processes::binaries;
 use processes::cluster::{TestCluster, TestClusterConfig};
@@ -7,11 +10,9 @@ use processes::history::ObservedReplicatorOperation;
 use processes::process::{self, FinishedProcess};
 use processes::volume::TestVolume;
 use processes::wait::eventually;
-use raftlog_application::entry::running_hash;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use serde_json::Value;
-use std::fs;
-use std::path::Path;
 
 /// Part of the reason on `/readyz` while a node waits to be added.
 const NOT_LISTED: &[&str] = &["does not list member"];

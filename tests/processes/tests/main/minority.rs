@@ -1,11 +1,13 @@
 //! A node whose log differs from that of the majority stops by itself, and rejoins by `raftctl member replace`.
 
-use processes::cluster::{TestCluster, TestClusterConfig};
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::{LogEntry, Payload, SubmissionOperations};
-use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::ids::OperationIndex;
 use std::path::Path;
+
+use processes::cluster::{TestCluster, TestClusterConfig};
+use raftlog_application::entry::{LogEntry, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 
 use crate::forged;
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use bytes::{Buf, Bytes};
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::running_hash;
 use raftlog_history::OperationRecord;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::running_hash;
 
 use crate::forged;
 

@@ -13,10 +13,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use raftlog_raft::ids::NodeNumber;
-use simulation::{CommitLatencyWorkload, SimCluster, SimOptions};
+use raftlog_model::ids::NodeNumber;
 
 use report::{CommitLatencyStats, LeaderLatencyRow, WanLatencyReport};
+use simulation::{CommitLatencyWorkload, SimCluster, SimOptions};
 
 /// Sizes of the clusters.
 const MEMBERS: [NodeNumber; 3] = [3, 5, 7];

@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
+
 use simulation::LatencyMatrix;
 
 /// The regions of the nodes, by node number. A cluster of three uses the first three.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_core::{HistoryState, MemberChangeStep, MembershipChange, NodeInput};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_raft::membership::MembershipConfig;
 
 use super::SimCluster;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
+use raftlog_application::entry::PlainOperation;
 use raftlog_client::pure::{Queue, Sequences, Ticket};
 use raftlog_core::{CommittedProposal, ProposalRejection};
+use raftlog_model::ids::NodeNumber;
+use raftlog_model::submission::ClientSessionSequence;
 use raftlog_planted::Bug;
-use raftlog_raft::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
 
 use super::SimCluster;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::RetentionCap;
 use rand::RngExt as _;
 

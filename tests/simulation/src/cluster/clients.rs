@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_application::entry::PlainOperation;
 use raftlog_core::{CommittedProposal, ProposalRejection, RequestId};
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 
 use super::SimCluster;

@@ -9,8 +9,8 @@ use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
 };
 use raftlog_core::NodeInput;
+use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
 use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use raftlog_time::MonotonicTime;

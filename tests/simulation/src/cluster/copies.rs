@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_core::HistoryCopyRequest;
 use raftlog_history::OperationFetchError;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, LogOperation};
 use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use rand::RngExt;

@@ -1,7 +1,7 @@
 //! Once a member reports an erasure as done, none of its files has the data, then or later. So its disks are searched at the report, and
 //! from then on everything that it writes. The report of a replicator alone covers that replicator's disk.
 
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_storage::DataFileName;
 
 use super::SimCluster;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::{NodeInput, Proposal, ProposalBatch};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicator::core::{OperationFetchId, ReplicatorCoreEvent};
 use rand::RngExt as _;

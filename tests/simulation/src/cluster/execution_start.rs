@@ -1,7 +1,7 @@
 //! Where an executor without a state begins. That of a new member or an emptied replicator begins at the snapshot up to which its history
 //! is copied, unless the replicator has `--retain-all`. That of a member that merely lags skips nothing.
 
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::ToReplicator;
 
 use super::SimCluster;

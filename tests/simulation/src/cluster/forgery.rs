@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, SubmissionOperations, running_hash};
+use raftlog_application::entry::{LogEntry, Payload};
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
+use raftlog_model::submission::{ChainedHashes, SubmissionOperations, running_hash};
 use raftlog_planted::without_bug;
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, Wal, WalAppend, WalOptions, WalReplayItem};

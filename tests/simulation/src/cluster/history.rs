@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raftlog_core::{HistoryState, NodeConfig};
 use raftlog_history::DamagedChunk;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::RetainedHistory;
 use raftlog_storage::DataFileName;
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::SubmissionContentHash;
 use raftlog_core::{NodeInput, RequestId, SubjectLookupId, SubjectLookupResponse};
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
+use raftlog_model::submission::SubmissionContentHash;
 
 use super::SimCluster;
 use crate::coverage::CoveragePoint;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState, SnapshotToRestore};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, LogOperation, QueryRejectionKind,
     SnapshotChunk,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::RaftReplica;
 use raftlog_core::RequestId;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
 
 use super::SimCluster;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use raftlog_application::RaftReplica;
 use raftlog_core::{MemberChangeStep, MembershipChange, NodeInput};
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber};
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 

@@ -40,11 +40,11 @@ use std::time::Duration;
 
 use raftlog_application::keys::KEYS_PER_SESSION;
 use raftlog_core::{ProposalRejection, RequestId};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 use raftlog_planted::Bug;
 use raftlog_raft::RaftRole;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::RaftMember;
 use raftlog_time::MonotonicTime;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};

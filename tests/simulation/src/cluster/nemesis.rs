@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_core::NodeInput;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 

@@ -8,9 +8,9 @@ use raftlog_core::{
     NodeDiagnosticNotice, NodeInput, NodeOutput, PeerBootstrapState, Proposal, ReplicatorStreamCloseReason,
     ReplicatorStreamEvent, RequestId, StateMachineQuery,
 };
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::effect::{ElectionCause, RaftNotice};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::VoteResponse;
 use raftlog_replicate_log::{
     ConsumersControl, ExecutorSnapshotDescriptor, ReplicatorStartAction, ToReplicator,

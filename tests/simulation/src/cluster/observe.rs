@@ -8,11 +8,10 @@ use raftlog_application::RaftReplica;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::RaftRole;
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
-use raftlog_time::UnixMicros;
-
 use raftlog_core::NodeLimits;
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, Term};
+use raftlog_raft::RaftRole;
+use raftlog_time::UnixMicros;
 
 use super::SimCluster;
 use crate::coverage::CoveragePoint;

@@ -1,7 +1,7 @@
 //! The outputs of state machines, on their way to the replicator.
 
 use raftlog_executors::ExecutorEvent;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_replicate_log::StateMachineOutputBatch;
 use raftlog_replicator::core::ReplicatorCoreEvent;
 use rand::RngExt;

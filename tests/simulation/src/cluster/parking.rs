@@ -11,7 +11,7 @@ use raftlog_executors::scheduler::{
     SchedulerParkingChange,
 };
 use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState};
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ExecutorSnapshotDescriptor, FromReplicator, LogOperation, SnapshotChunk};
 use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStreamId,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadIndexCounts, ReplicatorStreamEvent, SnapshotPolicy};
 use raftlog_executors::{ExecutionConfig, ExecutorPlacement};
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::NodeNumber;
 use raftlog_replicate_log::{ConsumersControl, NodeHandshake};
 use raftlog_replicator::core::{
     ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEvent, ReplicatorStreamId,

@@ -7,7 +7,7 @@ use raftlog_core::ReplicatorStreamEvent;
 use raftlog_executors::scheduler::SchedulerParkingChange;
 use raftlog_executors::{ExecutorDiagnosticEvent, ExecutorEvent, ExecutorOperationBatch, ExecutorRequest};
 use raftlog_history::{ErasureChunkSearch, LogStorageNotice, OperationFetchError};
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ToReplicator,
 };

@@ -6,8 +6,8 @@
 //! 3. A cap takes no pending schedule.
 
 use raftlog_core::{HistoryState, RetainedHistoryStart};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, DiskIoOp};
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_storage::DataFileName;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::RngExt;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_executors::ExecutorEvent;
-use raftlog_raft::ids::{LogIndex, NodeNumber};
+use raftlog_model::ids::{LogIndex, NodeNumber};
 use raftlog_replicator::core::ReplicatorCoreEvent;
 use raftlog_time::UnixMicros;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use raftlog_application::RaftReplica;
 use raftlog_core::NodeInput;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::NodeNumber;
+use raftlog_model::member::RaftMember;
 use rand::seq::IteratorRandom as _;
 
 use super::SimCluster;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_core::NodeInput;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::ids::NodeNumber;
 use raftlog_storage::sealed_segment_bytes;
 
 use super::SimCluster;

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::{ClientSessionSequence, SubmissionOperations};
-use raftlog_application::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection, RequestId};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::{
+    ClientSessionSequence, IdempotencyDigest, IdempotencyKeyFingerprint, SubmissionOperations,
+};
 use raftlog_time::MonotonicTime;
 use rand::RngExt;
 

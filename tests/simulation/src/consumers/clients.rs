@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_consumers::{ConsumerRejection, Request, Response};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerOrder, LeaseAction};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;

@@ -2,8 +2,8 @@
 
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{ConsumerEffect, Response};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
 
 use super::{ConsumerSimWorld, decode};
 use crate::coverage::CoveragePoint;

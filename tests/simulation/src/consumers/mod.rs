@@ -36,10 +36,10 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{ConsumerRejection, Response};
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 

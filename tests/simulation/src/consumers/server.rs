@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::table::ReplicatedKvTable;
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{
     CHECKPOINT_INTERVAL, ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits,
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response,
     start_of, weight,
 };
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::RngExt as _;

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
 };
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftlog_consumers::{ConsumerReadRequest, ConsumerReadResult};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 #[derive(Debug, Default)]

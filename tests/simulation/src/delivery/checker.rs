@@ -7,7 +7,7 @@ use raftlog_executors::scheduler::{
     DeliveryAttemptId, DeliveryProgressReport, DeliverySchedulerNotice, ExecutorAdminCommand, OnFailure,
     ParkedState, SchedulerParkingChange,
 };
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 

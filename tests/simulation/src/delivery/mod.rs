@@ -16,7 +16,7 @@ use raftlog_executors::scheduler::{
     DeliveryScheduler, DeliverySchedulerEffect, DeliverySchedulerEvent, DeliverySchedulerInitialState,
     ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection,
 };
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_executors::scheduler::{
     DeliveryBatchByteLimit, DeliverySchedulerConfig, ExecutorRetryPolicy, OnFailure,
 };
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 use rand::RngExt as _;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use raftlog_executors::scheduler::{
     DeliveryProgressReport, DeliverySchedulerInitialState, ParkedOperationMetadata, SchedulerParkingChange,
 };
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimParkingState {

@@ -1,7 +1,7 @@
 //! Serves the walker from the committed log, because the reader and the subject index are not simulated.
 
 use raftlog_consumers::schedules::{ScheduleQuery, ScheduleQueryResult};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 

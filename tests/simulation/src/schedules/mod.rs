@@ -10,9 +10,9 @@ mod index;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::entry::Submission;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::Submission;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{
     CURSOR_SUBJECT, SCHEDULE_PREFIX, SCHEDULED_BY_HEADER, ScheduleCursor, ScheduleKey, ScheduleRecord,

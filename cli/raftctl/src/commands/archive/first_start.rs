@@ -153,7 +153,7 @@ fn remove_files(directory: &Path) -> Result<(), CliError> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::MemberId;
+    use raftlog_model::ids::MemberId;
     use raftlog_storage::{DiskBackend as _, identity::ServerBinaryKind};
 
     use super::*;

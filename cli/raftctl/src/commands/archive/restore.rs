@@ -10,9 +10,8 @@ use raftlog_archive::{
     },
     schedule_count::PendingScheduleCount,
 };
-
-use raftlog_raft::{ids::MemberId, membership::RaftMember};
-
+use raftlog_model::ids::MemberId;
+use raftlog_model::member::RaftMember;
 use raftlog_storage::FileSystemDiskBackend;
 use serde::Serialize;
 

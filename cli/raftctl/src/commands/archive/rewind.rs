@@ -11,7 +11,7 @@ use raftlog_archive::{
     open_bucket, open_directory,
     restore::{ArchiveRestore, RestoreTarget},
 };
-use raftlog_raft::ids::ClusterId;
+use raftlog_model::ids::ClusterId;
 use serde_json::json;
 
 use super::{first_start, print_warning};

@@ -5,11 +5,11 @@ use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use raftlog_client::{Client, Error, OperationLog, Options, Selection};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::{
     Consumer, ConsumerFilter, ConsumerOrder, EraseResponse, ListQueuesRequest, LoggedOperation,
 };
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::schedule::owning_subject;
 use serde::Serialize;

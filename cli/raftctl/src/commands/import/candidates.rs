@@ -227,7 +227,7 @@ impl ImportDedupCandidatePool {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::LEGACY_HEADERS_MAX;
+    use raftlog_model::attributes::LEGACY_HEADERS_MAX;
 
     use super::super::operation::tests::{logged, operation};
     use super::*;

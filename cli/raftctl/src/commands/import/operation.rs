@@ -7,10 +7,10 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use raftlog_application::attributes::{
+use raftlog_client::NewOperation;
+use raftlog_model::attributes::{
     EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, LEGACY_HEADERS_MAX, check_subject,
 };
-use raftlog_client::NewOperation;
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_replicate_log::timestamp::UserTimestamp;
 use raftlog_time::UnixMicros;

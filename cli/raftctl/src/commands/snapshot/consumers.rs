@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::VerifiedSnapshotBackup;
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
+use raftlog_model::table::ReplicatedKvTableDelta;
 
 /// The replicated state `encoded` of a snapshot at the entry `last`, with the positions of the `caught_up` consumers at its last operation.
 /// The result has the same length. `None` if the state is of another version.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use raftlog_core::VerifiedSnapshotBackup;
 use raftlog_executors::STATE_HEADER_BYTES;
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::member::RaftMember;
 use serde::Serialize;
 
 use crate::settings::common::CommandContext;

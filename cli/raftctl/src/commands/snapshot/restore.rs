@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raftlog_client::Endpoint;
 use raftlog_core::VerifiedSnapshotBackup;
-use raftlog_raft::membership::RaftMember;
-
+use raftlog_model::member::RaftMember;
 use raftlog_storage::FileSystemDiskBackend;
 
 use super::{consumers, open};

@@ -12,8 +12,8 @@ use indicatif::ProgressBar;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_client::{Client, Endpoint};
 use raftlog_consumers::CHECKPOINT_INTERVAL;
+use raftlog_model::ids::{LogIndex, Term};
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotFileWriter, StoredSnapshotManifest};
 use tonic::{Code, Status};
 

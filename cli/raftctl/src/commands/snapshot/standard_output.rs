@@ -91,7 +91,7 @@ impl<W: Write> DiskBackend for PipeDiskAdapter<W> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{LogIndex, Term};
+    use raftlog_model::ids::{LogIndex, Term};
     use raftlog_storage::snapshots::{CHUNK_BYTES, SnapshotChecksum, SnapshotFileWriter};
 
     use super::*;

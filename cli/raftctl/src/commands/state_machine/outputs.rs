@@ -1,7 +1,7 @@
 //! The outputs of the first instance. The test appends them to the log as a leader would, and compares other instances with them.
 
 use anyhow::{anyhow, bail, ensure};
-use raftlog_application::attributes::SubmitterIdentity;
+use raftlog_model::attributes::SubmitterIdentity;
 use raftlog_proto::v1::{AppliedOperation, StateMachineOutput};
 
 use super::instance::StateMachineInstance;
@@ -58,7 +58,7 @@ impl ConformanceBaselineOutputs {
             "its last_output goes back from {before} to {last}"
         );
         for (number, output) in (before + 1..).zip(fetch(instance, before).await?) {
-            raftlog_application::outputs::check(&output.subject, &output.headers, &output.data)
+            raftlog_model::outputs::check(&output.subject, &output.headers, &output.data)
                 .map_err(|why| anyhow!("output {number} is invalid: {why}"))?;
             self.emitted.push(output);
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
-use raftlog_application::attributes::resembles_prefix;
 use raftlog_client::{Append, NewOperation};
+use raftlog_model::attributes::resembles_prefix;
 
 use crate::{
     settings::flags::header,

@@ -12,10 +12,10 @@ pub(crate) mod views;
 
 use std::sync::Arc;
 
-use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::{KvTableGroupChange, TableGroup};
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{KvTableGroupChange, TableGroup};
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::api::ConsumerCallId;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::GROUPS_MAX;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::GROUPS_MAX;
 use raftlog_planted::plant;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::MonotonicTime;
 

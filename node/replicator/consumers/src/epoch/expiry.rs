@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::MonotonicTime;

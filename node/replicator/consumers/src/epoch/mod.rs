@@ -11,12 +11,12 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::{
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{
     CHANGES_BYTES_MAX, KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup,
 };
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_time::MonotonicTime;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::SubjectProgress;
-use raftlog_raft::ids::OperationIndex;
 
 use crate::ConsumerContext;
 use crate::api::{ConsumerCallId, ConsumerRejection};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerCaller};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;

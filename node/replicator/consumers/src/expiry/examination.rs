@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryReviewRequest, ExpiryRule};
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use raftlog_time::UnixMicros;

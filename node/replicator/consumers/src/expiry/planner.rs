@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, PrefixExpiryState};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::{
     CUTOFFS_MAX, ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule,
 };

@@ -1,7 +1,7 @@
 //! The effects of expiry, and the results of its queries.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryRecord;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
 use raftlog_time::UnixMicros;

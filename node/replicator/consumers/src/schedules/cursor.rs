@@ -3,9 +3,9 @@
 //! The position is valid for the operations that the walk has seen, and goes back if a new operation could have a lower key. A cursor
 //! has to be valid for ever, so it stays at or below the lowest key that a future operation can have.
 
-use raftlog_application::clock_corrections::ClockCorrections;
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_time::{MonotonicTime, UnixMicros};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::clock_corrections::ClockCorrections;
+use raftlog_model::clock::ClockCorrections;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{ScheduleKey, ScheduleSetting, ScheduleTime};
 use raftlog_time::UnixMicros;

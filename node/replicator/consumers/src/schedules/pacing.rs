@@ -3,7 +3,7 @@
 //! After each batch, writers get a **turn**. It ends when they have appended as much as the batch has cost, or after as long as the batch
 //! has taken. So busy writers get half of the work, and a few slow writers cannot hold the backlog to their own rate.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 /// A firing appends its marker and its operation.

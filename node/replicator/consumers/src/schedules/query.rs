@@ -1,7 +1,7 @@
 //! The effects of the walk, and the results of its queries.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ScheduleWalkObstacle;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;

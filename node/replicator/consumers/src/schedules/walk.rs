@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_application::clock_corrections::ClockCorrections;
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::ScheduleWalkObstacle;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{ScheduleFiring, ScheduleKey, firing_of};
 use raftlog_replicate_log::schedule_batch::{DueScheduleBatch, DueScheduleBatchOutcome};

@@ -1,4 +1,4 @@
-//! How a consumer is stored in the replicated [table](raftlog_application::table). Each consumer is one group, which has its name and these
+//! How a consumer is stored in the replicated [table](raftlog_model::table). Each consumer is one group, which has its name and these
 //! keys:
 //!
 //! | key | value |
@@ -28,14 +28,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog_application::attributes::check_subject;
-use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::{
+use raftlog_model::attributes::check_subject;
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{
     CHANGES_BYTES_MAX, GROUPS_MAX, KvTableGroupChange, ReplicatedKvTable, TABLE_BYTES_MAX, TableGroup,
 };
 use raftlog_planted::plant;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 
 use crate::settings::{DeliveryLimits, DeliveryOrder, ValidatedConsumerSettings, check_name, milliseconds};
 pub use values::{

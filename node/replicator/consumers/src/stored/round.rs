@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, value_bytes};
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta, value_bytes};
 use raftlog_planted::plant;
 
 use super::{

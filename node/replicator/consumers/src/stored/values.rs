@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message as _;
 use prost::encoding::{decode_varint, encode_varint};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ConsumerFilter;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::{POSTPONED_QUEUE, QUEUE, ROW_BYTES, WAITING_QUEUE, wait_kind};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raftlog_application::table::CHANGES_BYTES_MAX;
 use raftlog_consumers::ConsumerLimits;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::CHANGES_BYTES_MAX;
 use raftlog_proto::v1::Acknowledgement;
 use raftlog_proto::v1::LeaseAction::{Ack, Nack, Park};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
 
 use crate::rig::{ConsumerFixture, SECOND, ack, defaults, filtered, format_leases, outcome};

@@ -6,9 +6,9 @@ use raftlog_consumers::{
     ConsumerRejection, ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan,
     TimedOperationIndex,
 };
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, LeaseAction, LoggedOperation, PrefixExpiryState};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::expiry::{CUTOFFS_MAX, ExpiryRecord, ExpiryReviewRequest, ExpiryRules};
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;

@@ -1,9 +1,9 @@
 //! Redelivery of the operations of one subject.
 
 use raftlog_consumers::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerLimits, Response};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LeaseAction::{Ack, Park};
 use raftlog_proto::v1::{ConsumerCaller, ConsumerOrder, ConsumerSettings, ListQueuesRequest};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::rig::{ConsumerFixture, defaults, filtered, format_leases, outcome};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
-use raftlog_application::clock_corrections::{ClockCorrections, LogTimeError};
 use raftlog_consumers::schedules::{
     ScheduleEffect, ScheduleQuery, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
 };
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::clock::{ClockCorrections, LogTimeError};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::schedule::{
     CURSOR_SUBJECT, ScheduleCursor, ScheduleKey, ScheduleRecord, ScheduleSetting, ScheduleTime,
 };

@@ -5,10 +5,10 @@
 //! has recorded, so that each operation is applied to its state exactly once. An executor without its own
 //! state is always connected, and continues after the recorded executed index.
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
+use raftlog_model::ids::{ClusterId, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use super::outstanding::OutstandingOperations;

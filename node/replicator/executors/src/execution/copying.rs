@@ -1,7 +1,7 @@
 //! Copies of the executor's state for snapshots. The executor reports when a copy begins, before it gets more
 //! operations. The copy then takes some time, and waits at the driver until it can be sent to the node.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 
 use crate::effect::{ExecutionEffectSink, ExecutorRequest};

@@ -13,8 +13,8 @@
 //! above the mark takes no more, and neither do the other nodes, since all keep the same operations.
 
 use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 
 use super::outstanding::OutstandingOperations;

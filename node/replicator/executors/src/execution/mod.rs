@@ -14,11 +14,11 @@ mod submission_end;
 use std::ops::Range;
 
 use anyhow::bail;
-use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, OperationIndex, Term};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 

@@ -1,6 +1,6 @@
-//! Fetches the [outputs](raftlog_application::outputs) that the node wants, once the state machine has emitted them.
+//! Fetches the [outputs](raftlog_model::outputs) that the node wants, once the state machine has emitted them.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::ExecutionCore;
 use crate::effect::{ExecutionEffectSink, ExecutorRequest};

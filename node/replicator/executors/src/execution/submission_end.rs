@@ -1,9 +1,9 @@
 //! Finds the last end of a submission at or before a position. The executed index and marks may lie inside a submission, and snapshots may
 //! not.
 
-use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::OPERATION_BYTES_MAX;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 /// The log can only be read forwards, so the search goes back by this many operations at a time.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_history::TooManyPendingError;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::durability::{
     ParkedOperationsDurability, ParkedOperationsDurabilityWait, ParkedOperationsSavePhase,

@@ -9,7 +9,7 @@
 //!
 //! One save runs at a time, and has every change before its beginning. So no change is at a later step than an earlier change.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// How far a change has come on its way to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
-use raftlog_application::parked::ParkedOperationSet;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::parked::ParkedOperationSet;
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{
     DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError,

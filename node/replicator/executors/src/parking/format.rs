@@ -10,9 +10,9 @@
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use raftlog_application::parked::ParkedOperationSet;
 use raftlog_history::OperationRecord;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::parked::ParkedOperationSet;
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{RECORD_BYTES_MAX, WalRecord as _};
 use xxhash_rust::xxh3::xxh3_64;
@@ -260,7 +260,7 @@ pub fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::parked::ParkedOperationState;
+    use raftlog_model::parked::ParkedOperationState;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //! such an operation, or have a hole in its place. The member then takes the copies from its node's newest snapshot, before it executes
 //! for all, and before it takes a snapshot of its own.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::ParkedOperationsCore;
 

@@ -34,10 +34,10 @@ mod view;
 use std::sync::Arc;
 
 use anyhow::bail;
-use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_history::{ReplicatorDurableState, ReplicatorLogReader};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{
     CommittedParkedOperations, LeadershipUpdate, LogOperation, OperationPosition, ParkedOperationsReport,
     ReplicatorStreamId,

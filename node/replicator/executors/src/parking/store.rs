@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
-use raftlog_application::parked::{ParkedOperationSet, STATE_WITH_PARKED};
 use raftlog_history::{DiskReadPurpose, ReplicatorLogReader};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::parked::{ParkedOperationSet, STATE_WITH_PARKED};
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
 use raftlog_time::UnixMicros;

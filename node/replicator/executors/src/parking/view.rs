@@ -1,8 +1,8 @@
 //! The view of the parked set that clients, administrators and the status get.
 
-use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_proto::v1::ExecutionOutcome;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::NotExecutedReason;
 use raftlog_time::UnixMicros;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use raftlog_delivery::{ATTEMPT_TIMEOUT, CommandLine, HttpDeliveryFlags, SecretUrl};
+use raftlog_model::ids::NodeNumber;
 use raftlog_net::address;
-use raftlog_raft::ids::NodeNumber;
 
 use crate::config::{ExecutionConfig, ExecutorPlacement};
 use crate::runtime::flags::{ExecutorFlags, SubprocessInputMode};

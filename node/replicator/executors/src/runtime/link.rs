@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftlog_history::OperationFetchError;
+use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;

@@ -7,8 +7,8 @@ use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
+use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_telemetry::lines::{LogLineQueue, LogOutputFailure};
 use raftlog_telemetry::logging::LogFormat;

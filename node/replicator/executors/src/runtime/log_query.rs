@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_history::OperationFetchError;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::RESULT_BYTES_MAX;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ExecutorQueryRejection, LogOperation, QueryRejectionKind};
 use tokio::sync::mpsc;
 
@@ -113,7 +113,7 @@ fn operation(
 #[cfg(test)]
 mod tests {
     use raftlog_history::TooManyPendingError;
-    use raftlog_raft::ids::Term;
+    use raftlog_model::ids::Term;
 
     use super::*;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ExecutionOutcome, ExecutionOutcomes, OutcomeRun};
-use raftlog_raft::ids::OperationIndex;
 
 use crate::config::ExecutorPlacement;
 use crate::snapshot_header::ExecutorKind;

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_proto::v1;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum number of operations whose results are remembered, with 8 bytes each.

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::ExecutionOutcomes;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationResult;
 
 /// Bytes of all results together.

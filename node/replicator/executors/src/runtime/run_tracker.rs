@@ -4,7 +4,7 @@
 
 use std::convert::Infallible;
 
-use raftlog_raft::ids::Term;
+use raftlog_model::ids::Term;
 use raftlog_replicate_log::LogOperation;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -110,10 +110,11 @@ impl ExecutionPermitTracker {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::OperationIndex;
     use std::future::Future as _;
     use std::pin::pin;
     use std::task::{Context, Waker};
+
+    use raftlog_model::ids::OperationIndex;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_trace::{Kind, Span, operations};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_delivery::DeliveryFailure;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 

@@ -1,7 +1,7 @@
 //! Commands of administrators, and skipping.
 
 use raftlog_delivery::DeliveryFailure;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 

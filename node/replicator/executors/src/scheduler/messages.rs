@@ -1,7 +1,7 @@
 //! Inputs and outputs of the scheduler.
 
 use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailure};
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 
 use super::parking::{ExecutorAdminCommand, ExecutorCommandId};

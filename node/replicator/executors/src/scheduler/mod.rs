@@ -46,8 +46,8 @@ mod window;
 
 use std::collections::BTreeMap;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::server_operations::is_passed_over;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use raftlog_delivery::{
     DeliveryAttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
 };
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::{ClaimedBacklogOperation, ParkedQueueHeadState};

@@ -1,8 +1,8 @@
 //! The messages that the scheduler exchanges with the store of parked operations, and with administrators.
 
 use bytes::Bytes;
-pub use raftlog_application::parked::PARKED_MAX;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+pub use raftlog_model::parked::PARKED_MAX;
 use raftlog_replicate_log::LogOperation;
 use thiserror::Error;
 

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailure, DeliverySuccess};
-use raftlog_raft::ids::Term;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::ids::Term;
 use raftlog_replicate_log::LogOperation;
 
 use super::*;

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::config::DeliverySchedulerConfig;

@@ -1,7 +1,7 @@
 //! Why a read fails, and the status that tells a client so.
 
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use thiserror::Error;
 use tonic::{Code, Status};
 

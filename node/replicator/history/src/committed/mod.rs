@@ -5,8 +5,8 @@ mod error;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::ids::{ClusterId, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use tokio::sync::watch;

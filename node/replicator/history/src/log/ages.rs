@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// Maximum number of records.
 pub(crate) const TIMES_MAX: usize = 64;

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::ReplicatorLog;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
-use raftlog_raft::ids::MemberId;
+use raftlog_model::ids::MemberId;
 use raftlog_replicate_log::erasure::ErasureMask;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::DiskIoOp;

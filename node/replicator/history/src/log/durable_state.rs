@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::StorageOpenError;
 use raftlog_time::UnixMicros;

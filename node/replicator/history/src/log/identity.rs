@@ -2,7 +2,7 @@
 //! file is written after the first batch of the log, so that a missing log can be distinguished from a new
 //! directory.
 
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_model::ids::{ClusterId, MemberId};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 

@@ -25,7 +25,7 @@ pub(crate) mod writing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::{
     DiskError, DiskOpId, DiskOpOutcome, FatalStorageError, Wal, WalAppendTicket, WalEvent,

@@ -1,6 +1,6 @@
 //! Read access to the log, for the parts of the core that must not change it.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use super::ReplicatorLog;

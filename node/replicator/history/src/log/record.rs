@@ -1,7 +1,7 @@
 //! The format of an operation on disk.
 
 use bytes::Bytes;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationDecodeError};
 use raftlog_storage::WalRecord;
 
@@ -36,9 +36,8 @@ impl WalRecord for OperationRecord {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::OperationAttributes;
-    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-    use raftlog_raft::ids::Term;
+    use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+    use raftlog_model::ids::Term;
     use raftlog_time::UnixMicros;
 
     use super::*;

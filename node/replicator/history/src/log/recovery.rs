@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use anyhow::bail;
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 use raftlog_storage::{
@@ -360,8 +360,8 @@ fn check_continuity(operation: &LogOperation, timed: TimestampedLogPosition) -> 
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
-    use raftlog_raft::ids::Term;
+    use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+    use raftlog_model::ids::Term;
     use raftlog_time::UnixMicros;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! A request to read operations from disk.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// The purpose of a read from disk, which tells where its result goes. Each purpose has at most one read pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

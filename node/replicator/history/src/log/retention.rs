@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::RetentionCap;
 
 /// The log takes at most about one of this many parts of the volume, even if the limits allow more.

@@ -8,8 +8,8 @@
 //! load, and yet never stops the writers.
 
 use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ChunkRange, LogOperation, RetainedHistory, RetentionCap};
 use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use super::chain::TimestampedLogPosition;
@@ -146,7 +146,7 @@ pub(super) fn find_position(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftlog_raft::ids::Term;
+    use raftlog_model::ids::Term;
 
     use super::*;
 

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, string};
-use raftlog_application::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
+use raftlog_model::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::EncodedLogTailBatch;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Counts operations by their subjects. The log is read only where the index of subjects has a gap.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::batch::BATCH_BYTES;
 use super::{OperationReader, READS_MAX};

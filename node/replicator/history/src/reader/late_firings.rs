@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use raftlog_application::ERASE_SUBJECT;
+use raftlog_model::attributes::ERASE_SUBJECT;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::ERASURE_ENTRIES_MAX;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::history_requests::{LateFiringsRequest, LateFiringsResponse};

@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudgetReservation};
 use raftlog_proto::schedule::SCHEDULE_PREFIX;
 use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, v1};
-use raftlog_raft::ids::OperationIndex;
 
 use super::batch::ENCODED_BYTES_MAX;
 use super::{LogHashVisibility, OperationReader, to_logged_operation};

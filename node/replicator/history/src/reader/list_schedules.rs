@@ -1,10 +1,10 @@
 //! Pages of the list of pending schedules. The index has the latest operation of each schedule, and the log says whether that is a setting.
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudgetReservation};
 use raftlog_proto::schedule::{SCHEDULE_PREFIX, ScheduleSubject};
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::ScheduleSetting;
 

@@ -39,9 +39,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::{LogTailCache, LogTailCachePool};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::sync::Semaphore;
 

@@ -1,8 +1,8 @@
 //! Reads operations whose indexes are known, such as the settings of due schedules.
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::OperationReader;

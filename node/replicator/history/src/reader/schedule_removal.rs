@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::ERASURE_ENTRIES_MAX;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleSetting, owning_subject};

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::batch::BATCH_BYTES;
@@ -217,7 +217,7 @@ impl OperationReader {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::Term;
+    use raftlog_model::ids::Term;
     use raftlog_replicate_log::OperationPosition;
     use raftlog_time::UnixMicros;
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 

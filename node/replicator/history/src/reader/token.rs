@@ -9,9 +9,9 @@
 
 use std::fmt;
 
-use raftlog_application::restored::is_after_erasure;
+use raftlog_model::ids::{ClusterId, OperationIndex};
+use raftlog_model::lineage::is_after_erasure;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
@@ -297,8 +297,7 @@ async fn look_up(log: &dyn CommittedLog, index: OperationIndex) -> Result<Resume
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::replicated_state::RecoverySourceCluster;
-    use raftlog_application::restored::id_after_erasure;
+    use raftlog_model::lineage::{RecoverySourceCluster, id_after_erasure};
     use raftlog_proto::error::reason_of;
     use raftlog_proto::reason;
     use tonic::{Code, Status};

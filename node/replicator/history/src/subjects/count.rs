@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::range::{SubjectMatchVisitor, is_log_faster};
 use super::{

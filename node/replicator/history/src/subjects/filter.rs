@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use raftlog_application::attributes::{InvalidSubjectOrHeaders, check_subject};
+use raftlog_model::attributes::{InvalidSubjectOrHeaders, check_subject};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::FILTERS_MAX;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::schedule::{CURSOR_SUBJECT, SCHEDULE_PREFIX};

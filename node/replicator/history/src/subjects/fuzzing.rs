@@ -2,7 +2,8 @@
 
 use std::io;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_replicate_log::OperationPosition;
 use raftlog_time::UnixMicros;
 
 use super::filter::SubjectPattern;
@@ -12,7 +13,6 @@ use super::format::{
 use super::page::SubjectListPage;
 use super::range::{LogSearchDirection, LogSearchRange, NearestSubjectMatchCollector};
 use super::schedule_keys::{IndexedScheduleSetting, PendingScheduleCandidate};
-use raftlog_replicate_log::OperationPosition;
 
 /// A file whose checksums count as correct.
 struct ChecksumSkippingIndexFile<'a>(&'a [u8]);

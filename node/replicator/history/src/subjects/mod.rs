@@ -42,7 +42,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tokio::sync::{Semaphore, watch};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::schedule::SCHEDULE_PREFIX;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_time::UnixMicros;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BinaryHeap;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// A search examines this many matches before it may be abandoned for a read of the log.
 const EXAMINED_MIN: u64 = 4_096;

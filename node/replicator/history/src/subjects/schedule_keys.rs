@@ -7,8 +7,8 @@
 //! | setting | `ff 01`, time u64, index u64, weight u32, subject. So a cancelled setting is passed without a read of the log |
 
 use bytes::{Buf as _, BufMut as _};
-use raftlog_application::attributes::SUBJECT_BYTES_MAX;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::SUBJECT_BYTES_MAX;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_time::UnixMicros;
 

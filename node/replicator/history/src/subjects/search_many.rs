@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use tokio::time::timeout;
 
 use super::{IndexShutdownError, LogSearchRange, SubjectFilter, SubjectIndex, SubjectIndexInner, in_slot};

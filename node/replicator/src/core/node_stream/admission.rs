@@ -1,9 +1,9 @@
 //! Decides whether a node that opens a stream belongs to this replicator.
 
-use raftlog_application::restored::is_after_erasure;
 use raftlog_history::HistoryForkPoint;
+use raftlog_model::ids::{ClusterId, NodeNumber};
+use raftlog_model::lineage::is_after_erasure;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{ClusterId, NodeNumber};
 use raftlog_replicate_log::{NodeHandshake, OperationPosition};
 
 use crate::core::effect::{NodeStreamRejection, ReplicatorCoreEffect};

@@ -3,10 +3,10 @@
 //! The node also sends operations that are not committed yet, and may replace them later.
 
 use anyhow::anyhow;
-use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_history::ReplicatorLog;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
+use raftlog_model::submission::OPERATION_BYTES_MAX;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     ExecutorSnapshotDescriptor, LogOperation, OperationPosition, ReplicatorStartAction,
 };

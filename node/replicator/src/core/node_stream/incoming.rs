@@ -14,7 +14,7 @@
 use anyhow::{anyhow, bail};
 use bytes::{Buf as _, Bytes};
 use raftlog_executors::{ExecutorKind, ExecutorRequest, STATE_HEADER_BYTES, SnapshotToRestore};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 
 use crate::core::effect::ReplicatorCoreEffect;

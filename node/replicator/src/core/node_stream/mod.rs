@@ -7,11 +7,11 @@ pub(super) mod incoming;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
 use raftlog_history::ReplicatorLog;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, MemberId, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{
     LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_executors::ExecutorKind;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::rig::{ReplicatorFixture, fatal, follows, follows_at, log};
 use super::snapshots::fetch;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::RetentionCap;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord};

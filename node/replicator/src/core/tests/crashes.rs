@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_executors::ExecutionConfig;
 use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::RetentionCap;
 use rand::{Rng as _, RngExt as _};
 

@@ -1,7 +1,7 @@
 //! The pass that removes erased data from chunks. The simulator adds crashes and full disks.
 
-use raftlog_application::restored::id_after_erasure;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::lineage::id_after_erasure;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_storage::{DataFileName, DiskIoOp};
 

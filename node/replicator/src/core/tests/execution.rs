@@ -2,7 +2,7 @@
 
 use raftlog_executors::{ExecutionConfig, ExecutorEvent};
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
 use crate::core::{

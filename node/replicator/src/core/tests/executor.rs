@@ -5,7 +5,7 @@ use raftlog_executors::{
     ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorRequest, ExecutorSnapshotState, SnapshotToRestore,
 };
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicate_log::RetentionCap;
 use raftlog_time::UnixMicros;
 

@@ -1,10 +1,10 @@
 //! Cutoffs, the pass that makes holes, and copies of holes.
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_executors::ExecutorKind;
 use raftlog_history::{ErasureAuditStatus, HistoryForkPoint, TruncateAtForkOutcome};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_replicate_log::expiry::{EXPIRE_SUBJECT, ExpiryCutoffs, ExpiryRecord, ExpiryRules};
 use raftlog_storage::{DataFileName, DiskErrorKind, DiskIoOp};

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftlog_executors::{ExecutorEvent, ExecutorKind, ExecutorPlacement};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 
 use super::expiry::{append, commit_cutoff, copy, count_holes, jobs_and_orders, sparse_history};
 use super::rig::{ReplicatorFixture, cluster, fatal};

@@ -1,8 +1,8 @@
 //! A replicator that keeps all operations.
 
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, fatal};
 use super::snapshots::{fetch, filled, long_log};

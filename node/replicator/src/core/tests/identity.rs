@@ -1,7 +1,7 @@
 //! When the identity file is written.
 
 use raftlog_history::STORE_IDENTITY;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
 use raftlog_storage::identity::DataDirectoryIdentity;
 

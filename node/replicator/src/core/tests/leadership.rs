@@ -2,7 +2,7 @@
 
 use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorPlacement};
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::RetentionCap;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};

@@ -1,8 +1,8 @@
 //! Messages of a node and their effects.
 
 use raftlog_executors::ExecutorRequest;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{

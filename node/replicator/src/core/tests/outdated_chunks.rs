@@ -1,7 +1,7 @@
 //! Files from before an erasure, which are put back from a backup.
 
 use raftlog_history::ErasureAuditStatus;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_storage::DataFileName;
 
 use super::erasure::{erase, pass};

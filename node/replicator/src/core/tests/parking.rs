@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_executors::scheduler::{
     DeliveryProgressReport, ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection,
     ParkedRetryStatus, ParkedState, SchedulerParkingChange,
@@ -13,7 +12,8 @@ use raftlog_executors::{
     OperationParkingBlockedReason,
 };
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_replicate_log::{CommittedParkedOperations, NotExecutedReason};
 use raftlog_storage::DataFileName;
 

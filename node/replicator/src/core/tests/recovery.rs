@@ -3,12 +3,12 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
-use raftlog_application::restored::id_after_erasure;
 use raftlog_history::{
     HistoryForkPoint, OfflineReplicatorLog, OfflineReplicatorLogError, RecoveryReexecutionPolicy,
     TruncateAtForkOutcome, fork, keep_shared,
 };
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::ids::{ClusterId, OperationIndex};
+use raftlog_model::lineage::id_after_erasure;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{
     DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend,

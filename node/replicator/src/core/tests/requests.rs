@@ -1,7 +1,7 @@
 //! Requests of clients: committed operations, and read indexes for linearizable reads.
 
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, log};
 use crate::core::{

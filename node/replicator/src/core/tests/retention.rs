@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::RetentionCap;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};

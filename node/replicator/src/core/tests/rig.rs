@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
-use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
+use raftlog_model::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use raftlog_replicate_log::RetentionCap;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, DiskIoOp, DiskOpId};

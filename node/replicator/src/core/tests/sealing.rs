@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use raftlog_history::{OperationFetchError, ReplicatorLogConfig};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory, RetentionCap};
 use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp};
 use rand::RngExt as _;

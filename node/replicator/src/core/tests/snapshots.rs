@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{LogStorageNotice, OperationFetchError, ReplicatorLogConfig};
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::RetentionCap;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

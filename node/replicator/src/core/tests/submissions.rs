@@ -2,7 +2,7 @@
 
 use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorPlacement};
 use raftlog_history::ReplicatorLogConfig;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_replicate_log::RetentionCap;
 

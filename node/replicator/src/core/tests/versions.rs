@@ -1,7 +1,7 @@
 //! A node of another version, and what the replicator knows of the cluster's feature level.
 
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::version::VersionMismatch;

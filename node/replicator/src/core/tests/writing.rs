@@ -1,7 +1,7 @@
 //! Delayed writing, full and failing disks, and shutdown.
 
 use raftlog_history::{LogStorageNotice, ReplicatorLogConfig};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
 
 use super::rig::{NODE, ReplicatorFixture, fatal, follows, log};

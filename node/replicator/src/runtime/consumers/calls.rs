@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, start_of};
+use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
 use tokio::time::timeout;

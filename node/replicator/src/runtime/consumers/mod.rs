@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_history::reader::OperationReader;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ConsumersControl, ReplicatorStreamId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};

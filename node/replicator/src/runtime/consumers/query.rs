@@ -1,6 +1,6 @@
 //! The three requests of consumers as queries of the log, so that one path serves all of them from this log or from another member's.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::history_requests::{
     FilteredLogCountRequest, FilteredLogReadRequest, HistoryRpc, LogIndexForTimeRequest,
 };

@@ -6,9 +6,9 @@ use raftlog_consumers::schedules::{
     ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
 };
 use raftlog_history::reader::OperationReader;
+use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::ScheduleWalkObstacle::{self, NotIndexed, Unreadable};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 use raftlog_time::{MonotonicTime, UnixMicros};

@@ -12,8 +12,8 @@ use raftlog_consumers::{
     ExpiryQueryResult, Request, Response,
 };
 use raftlog_metrics::gauge_value;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_process::clock;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, ReplicatorProgress};
 use raftlog_time::MonotonicTime;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::{JUMP_WAIT_MAX, STEP_MAX};
+use raftlog_model::clock::{JUMP_WAIT_MAX, STEP_MAX};
 use raftlog_process::clock;
 use raftlog_time::MonotonicTime;
 use tokio::time::{Interval, MissedTickBehavior, interval};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raftlog_history::reader::OperationReader;
 use raftlog_history::{CHUNK_CHECK_INTERVAL, ChunkCompressionJob, ErasureChunkSearch};
+use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ErasureProgress;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};

@@ -18,8 +18,8 @@ use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{ExecutionCoreAccess as _, ExecutorRuntime, PendingExecutorQuery};
 use raftlog_history::{HistoryForkPoint, LogStorageNotice, fork};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_process::volume::VolumeSpace;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
     ConsumersControl, FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator,
 };

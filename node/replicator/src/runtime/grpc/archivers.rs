@@ -4,10 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use raftlog_application::archiver::{ArchiverCall, LatestArchiverCalls};
+use raftlog_model::archiver::{ArchiverCall, LatestArchiverCalls};
+use raftlog_model::feature::FeatureLevel;
 use raftlog_process::clock;
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_replicate_log::archivers;
 use tokio::sync::watch;
 use tonic::{Code, Status};

@@ -2,8 +2,8 @@
 
 use raftlog_history::reader::{ExpiredReadPolicy, ReportedExpiry};
 use raftlog_history::subjects::SubjectFilter;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tonic::Status;
 

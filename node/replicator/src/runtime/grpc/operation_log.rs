@@ -30,7 +30,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
-use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{
@@ -38,6 +37,8 @@ use raftlog_history::reader::{
     ReadMemoryBudgetClass, SubjectReadLimit, SubjectReadRequest,
 };
 use raftlog_history::subjects::{SubjectFilter, SubjectFilterFingerprint};
+use raftlog_model::attributes::check_subject;
+use raftlog_model::ids::OperationIndex;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::listener::CallerConnection;
 use raftlog_net::streams::grpc::{PlaceholderStream, prefix, respond};
@@ -51,7 +52,6 @@ use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadManyRequest,
     ReadManyResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::relayed::{CLIENT, READ_INDEX};
 use raftlog_time::UnixMicros;
 use tokio::time::timeout;

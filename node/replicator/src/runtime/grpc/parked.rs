@@ -4,10 +4,10 @@ use raftlog_executors::scheduler::{
     ExecutorAdminCommand, ExecutorCommandRejection, ParkedOperationSelection, ParkedState,
 };
 use raftlog_executors::{ExecutorCommandError, ListedParkedOperation};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::v1::control_execution_request::Command as Requested;
 use raftlog_proto::{reason, v1};
-use raftlog_raft::ids::OperationIndex;
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 

@@ -5,10 +5,10 @@ use std::convert::Infallible;
 use std::task::{Context, Poll};
 
 use raftlog_access::{AccessGuard, AuthorizedReadScope, Permission};
+use raftlog_model::ids::MemberId;
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
-use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::relayed::{LIMITED, LIMITED_READ_ONE, MEMBER, METHODS, UNCHECKED};
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, http};

@@ -9,6 +9,7 @@ use raftlog_executors::AwaitedExecutionResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
 use raftlog_history::reader::mask_expired;
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_process::clock;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -21,7 +22,6 @@ use raftlog_proto::v1::{
     ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults, history_answer,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::archivers;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use raftlog_executors::ApplyResultHashCache;
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_net::streams::grpc::{prefix, respond};
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlotKind};
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 

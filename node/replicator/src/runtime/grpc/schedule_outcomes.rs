@@ -2,8 +2,8 @@
 //! expiry or an erasure may have changed what the log says, the response tells that.
 
 use raftlog_history::committed::{CommittedLog as _, LogReadError};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ScheduleOperationOutcome;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::history_requests::ScheduleOutcomesRequest;

@@ -11,10 +11,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_model::ids::OperationIndex;
 use raftlog_net::streams::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind, progress_interval};
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::reason;
-use raftlog_raft::ids::OperationIndex;
 use serde::Serialize;
 use tonic::{Code, Status};
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::LogReadError;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::ClusterId;
 use raftlog_proto::error::{no_longer_held, status};
 use raftlog_proto::{reason, v1};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::ClusterId;
 use raftlog_replicate_log::MalformedReplicationMessage;
 use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
 use tonic::Code;

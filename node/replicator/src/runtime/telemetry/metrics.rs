@@ -9,8 +9,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_executors::{ExecutorKind, ExecutorPlacement};
 use raftlog_history::ErasureAuditStatus;
+use raftlog_model::ids::OperationIndex;
 use raftlog_process::volume::VolumeSpace;
-use raftlog_raft::ids::OperationIndex;
 
 use crate::core::ReplicatorCoreStatus;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::AccessGuard;
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde::Serialize;
 use serde_json::Value;

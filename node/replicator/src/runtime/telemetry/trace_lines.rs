@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_telemetry::rate_limited_log::RateLimitedLogLine;
 
 /// The node sent operations.

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;

@@ -2,8 +2,8 @@
 
 mod leader;
 
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::consumer_start::At;

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
+use raftlog_model::codec::{LogDecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
+use raftlog_model::parked::ParkedOperationSetDelta;
+use raftlog_model::submission::{ClientSessionSequence, OPERATION_BYTES_MAX, Submission};
+use raftlog_model::table;
+use raftlog_raft::membership::{MembershipConfig, OldVoter};
 
-use super::{ClientSessionSequence, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, Submission};
-use crate::codec::{LogDecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
+use super::{LogEntry, Payload, PlainOperation};
 use crate::feature_gate::FeatureGateState;
-use crate::parked::ParkedOperationSetDelta;
-use crate::table;
 
 const KIND_NOOP: u8 = 1;
 const KIND_OPERATION: u8 = 2;
@@ -246,7 +248,7 @@ pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<MembershipC
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::LogIndex;
+    use raftlog_model::ids::LogIndex;
 
     use super::*;
 

@@ -1,36 +1,28 @@
 //! The entries of the log.
 
 pub(crate) mod encoding;
-mod operations;
 pub mod packed;
-mod submission;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::entry_operations::{ENTRY_WEIGHT, EntryContent, EntryOperations};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_model::parked::ParkedOperationSetDelta;
+use raftlog_model::submission::{
+    ChainedHashes, ClientSessionSequence, Submission, SubmissionOperations, running_hash,
+};
+use raftlog_model::table;
 use raftlog_raft::log::{self, ControlPayload, LastCompactedEntryInfo};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
+use raftlog_storage::WalRecord;
 
 use crate::feature_gate::StoredArchiverCall;
-use crate::keys::IdempotencyKeyFingerprint;
-use crate::parked::ParkedOperationSetDelta;
-use crate::table;
 
-pub use operations::{
-    InvalidSubmissionOperations, OPERATIONS_MAX, SubmissionContentHash, SubmissionOperations,
-};
-pub use submission::{ChainedHashes, Submission, running_hash};
-
-/// The longest operation, in bytes.
-pub const OPERATION_BYTES_MAX: usize = 1 << 20;
-/// The longest `client_id`, in bytes.
-pub const CLIENT_ID_BYTES_MAX: usize = 256;
-
-/// The weight of a session stamp without its client ID: the two sequences.
-const STAMP_WEIGHT: usize = 2 * size_of::<u64>();
 /// The approximate weight of a member in a configuration, with its addresses.
 const MEMBER_WEIGHT: usize = 128;
 
@@ -95,22 +87,10 @@ pub enum Payload {
 /// Opaque bytes from a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlainOperation {
-    /// 1 byte to [`OPERATION_BYTES_MAX`].
+    /// 1 byte to [`OPERATION_BYTES_MAX`](raftlog_model::submission::OPERATION_BYTES_MAX).
     pub data: Bytes,
     /// `None` if the client uses no session.
     pub session: Option<ClientSessionSequence>,
-}
-
-/// An operation's position in its session.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClientSessionSequence {
-    /// 1 to [`CLIENT_ID_BYTES_MAX`] bytes.
-    pub client_id: Arc<str>,
-    /// The client's number for the operation.
-    pub sequence: u64,
-    /// The client no longer needs the responses up to and including this sequence. The value 0 acknowledges nothing, not even the sequence
-    /// 0.
-    pub acknowledged_through: u64,
 }
 
 impl Payload {
@@ -166,33 +146,16 @@ impl LogEntry {
     /// Approximate size in memory, in bytes. Limits on entries count this.
     #[inline]
     pub fn weight(&self) -> usize {
-        const FIXED: usize = 96;
-        FIXED
+        ENTRY_WEIGHT
             + match &self.payload {
                 Payload::Operation(operation) => {
                     operation.data.len()
                         + operation
                             .session
                             .as_ref()
-                            .map_or(0, |s| s.client_id.len() + STAMP_WEIGHT)
+                            .map_or(0, ClientSessionSequence::weight)
                 }
-                Payload::Submission(submission) => {
-                    // Each further operation takes memory once it is fed to the replicator.
-                    const PER_OPERATION: usize = 64;
-                    let further = usize::from(submission.operations.packed.saturating_sub(1));
-                    let submitter = submission.submitter.as_bytes().len();
-                    submission.operations.body.len()
-                        + submission
-                            .session
-                            .as_ref()
-                            .map_or(0, |s| s.client_id.len() + STAMP_WEIGHT)
-                        + submission
-                            .key
-                            .as_ref()
-                            .map_or(0, |_| size_of::<IdempotencyKeyFingerprint>())
-                        + submitter
-                        + further * (PER_OPERATION + submitter)
-                }
+                Payload::Submission(submission) => submission.weight(),
                 Payload::Parking { changes, .. } => changes.weight(),
                 Payload::ConsumerCheckpoint(changes) => changes.weight(),
                 Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
@@ -220,6 +183,29 @@ impl LogEntry {
             | Payload::ArchiverCall(_)
             | Payload::Recovered { .. }
             | Payload::FeatureLevel(_) => 0,
+        }
+    }
+
+    /// Its operations, in the form that replicators know.
+    pub fn operations(&self) -> EntryOperations<'_> {
+        let content = match &self.payload {
+            Payload::Operation(operation) => EntryContent::Plain(operation.data.clone()),
+            Payload::Submission(submission) => EntryContent::Submission(Cow::Borrowed(submission)),
+            Payload::Noop
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::ArchiverCall(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => EntryContent::None,
+        };
+        EntryOperations {
+            term: self.term,
+            last: self.operation_index,
+            running_hash: self.running_hash,
+            content,
         }
     }
 
@@ -323,5 +309,26 @@ impl log::RaftEntry for LogEntry {
         let own = self.payload.submission();
         (self.operation_index, self.running_hash) == (index, hashes.running)
             && own.is_none_or(|own| attributes.is_none() || own.attributes_hash == hashes.attributes)
+    }
+}
+
+impl WalRecord for LogEntry {
+    type Index = LogIndex;
+    type Error = LogDecodeError;
+
+    fn index(&self) -> LogIndex {
+        self.log_index
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        LogEntry::encode(self, out);
+    }
+
+    fn bytes_hint(&self) -> usize {
+        self.weight()
+    }
+
+    fn decode(from: Bytes) -> Result<Self, Self::Error> {
+        LogEntry::decode(from)
     }
 }

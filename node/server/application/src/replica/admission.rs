@@ -1,19 +1,20 @@
 //! Admission of proposals: the only path by which a client's proposal enters the log. The leader looks for a duplicate, checks the
 //! conditions and appends in one step, so that nothing can come between them.
 
+use raftlog_model::ids::{OperationIndex, RequestId};
+use raftlog_model::submission::{
+    CLIENT_ID_BYTES_MAX, ClientSessionSequence, IdempotencyDigest, IdempotencyKeyFingerprint,
+    OPERATION_BYTES_MAX, Submission, SubmissionOperations,
+};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::conditions::CompletedSubjectLookup;
 use super::duplicates::RetryContentComparison;
 use super::waiting::PermanentProposalRejection;
 use super::{ProposalStreamState, RaftReplica};
-use crate::entry::{
-    CLIENT_ID_BYTES_MAX, ClientSessionSequence, OPERATION_BYTES_MAX, Payload, Submission,
-    SubmissionOperations,
-};
-use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint, IdempotencyKeyRecord};
+use crate::entry::Payload;
+use crate::keys::IdempotencyKeyRecord;
 use crate::proposal::{Proposal, ProposalBatch, ProposalRejection, ProposalStreamId};
 use crate::session::owner::{self, ForeignSessionError, OWNER_BYTES_MAX};
 use crate::session::{self, SessionSequenceStatus};

@@ -1,14 +1,14 @@
-//! Checkpoints: the entries by which the leader stores what its replicator has changed in the [table](crate::table).
+//! Checkpoints: the entries by which the leader stores what its replicator has changed in the [table](raftlog_model::table).
 
 use std::sync::Arc;
 
+use raftlog_model::ids::Term;
+use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_planted::plant;
-use raftlog_raft::ids::Term;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
 use crate::entry::Payload;
-use crate::table::ReplicatedKvTableDelta;
 
 impl RaftReplica {
     /// The term in which this leader may append a checkpoint now. The table at the end of its log is then the committed table, and

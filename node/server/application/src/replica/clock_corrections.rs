@@ -1,9 +1,10 @@
 //! Feeds the [detector of errors in the log time](crate::clock_corrections).
 
+use raftlog_model::clock::ClockCorrections;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::RaftReplica;
-use crate::clock_corrections::{ClockCorrections, ClockJumpHistory};
+use crate::clock_corrections::ClockJumpHistory;
 
 impl RaftReplica {
     /// The corrections for waits that are measured by the log time of this moment.

@@ -4,19 +4,19 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_model::attributes::{ERASE_SUBJECT, before_wildcard};
+use raftlog_model::ids::{LogIndex, OperationIndex, RequestId};
+use raftlog_model::schedule::SCHEDULE_PREFIX;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
+use super::RaftReplica;
 use super::waiting::PermanentProposalRejection;
-use super::{ERASE_SUBJECT, RaftReplica};
-use crate::attributes::before_wildcard;
-use crate::entry::SubmissionOperations;
 use crate::proposal::{
     AppendCondition, Proposal, ProposalBatch, ProposalEffect, ProposalRejection, SubjectLookupId,
     SubjectLookupResponse,
 };
-use crate::schedule::SCHEDULE_PREFIX;
 use crate::subjects::SubjectLastIndexCache;
 
 /// Maximum number of requests that wait for a lookup. Clients retry further requests.

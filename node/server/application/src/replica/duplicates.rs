@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
+use raftlog_model::ids::{LogIndex, OperationIndex, RequestId, Term};
+use raftlog_model::submission::{ClientSessionSequence, SubmissionOperations};
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
 use super::waiting::PermanentProposalRejection;
-use crate::entry::{ClientSessionSequence, LogEntry, SubmissionOperations};
+use crate::entry::LogEntry;
 use crate::keys::IdempotencyKeyRecord;
 use crate::proposal::{Proposal, ProposalBatch, ProposalEffect, ProposalRejection, ProposalStreamId};
 use crate::session;

@@ -3,9 +3,9 @@
 //! The methods by which an application appends entries or changes its state are left out on purpose: outside this crate, the only ways
 //! into the log are those of [`RaftReplica`], which check what they append.
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use raftlog_raft::durability::PersistTicket;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::change::MembershipChange;
 use raftlog_raft::message::{LogPosition, ReportedExecutor, RunningHashAtEntry};

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::parked::ParkedOperationSet;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
 use crate::entry::Payload;
-use crate::parked::ParkedOperationSet;
 
 impl RaftReplica {
     /// The term in which this leader's replicator may execute. `None` until the leader has committed an entry of its

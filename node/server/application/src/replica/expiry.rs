@@ -1,21 +1,14 @@
 //! Appends the `$expire` operations that the leader's replicator proposes. Followers need no rule: each is an ordinary submission.
 
-use bytes::Bytes;
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::submission::{Submission, SubmissionOperations};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::RaftReplica;
-use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use crate::entry::{Payload, Submission, SubmissionOperations};
-use crate::expiry::{EXPIRE_SUBJECT, ExpiryRecord};
-
-/// The envelope and the data of the `$expire` operation with this record.
-pub fn expire_operation(record: &ExpiryRecord) -> (EncodedSubjectAndHeaders, Bytes) {
-    let envelope = EncodedSubjectAndHeaders::new(EXPIRE_SUBJECT, [("content-type", "application/json")]);
-    (envelope.expect("the texts are valid"), record.encode().into())
-}
+use crate::entry::Payload;
 
 impl RaftReplica {
-    /// Appends an operation of [`expire_operation`], unless this leader has to wait. Returns whether it did. Expiry frees space, so a full
+    /// Appends an operation of [`expire_operation`](raftlog_model::expiry::expire_operation), unless this leader has to wait. Returns whether it did. Expiry frees space, so a full
     /// disk is no reason to wait. The caller limits the use of the reserves.
     pub fn append_expiry(&mut self, now: MonotonicTime, operation: &SubmissionOperations) -> bool {
         if !self.is_ready_for_checkpoint(now) {

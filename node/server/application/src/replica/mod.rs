@@ -20,9 +20,9 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use raftlog_model::ids::{LogIndex, MemberId, Term};
 use raftlog_planted::plant;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::{LogIndex, MemberId, Term};
 use raftlog_raft::log::RaftLogState as _;
 use raftlog_raft::{Raft, RaftApplication, RaftConfig};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -36,10 +36,8 @@ use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
 use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
-pub use expiry::expire_operation;
-pub use schedules::ERASE_SUBJECT;
 use ticks::StateMachineTimerState;
-pub use ticks::{StateMachineWakeOutcome, TICK_SUBJECT};
+pub use ticks::StateMachineWakeOutcome;
 use waiting::PendingProposalResponses;
 
 /// The default of [`RaftReplica::set_subjects_max`].

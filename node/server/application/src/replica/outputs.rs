@@ -1,11 +1,12 @@
-//! Appends the [outputs](crate::outputs) of the leader's state machine. Followers need no rule: outputs are an ordinary submission.
+//! Appends the [outputs](raftlog_model::outputs) of the leader's state machine. Followers need no rule: outputs are an ordinary submission.
 
+use raftlog_model::attributes::SubmitterIdentity;
+use raftlog_model::submission::{Submission, SubmissionOperations};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
-use crate::attributes::SubmitterIdentity;
-use crate::entry::{Payload, Submission, SubmissionOperations};
+use crate::entry::Payload;
 
 impl RaftReplica {
     /// The number of outputs in the log, uncommitted ones included, if this member leads.

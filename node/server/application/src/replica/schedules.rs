@@ -1,17 +1,15 @@
 //! Appends the firings and cursors that the leader's replicator proposes. The replicator has checked the log up to an index, and the
 //! [table of subjects](crate::subjects) covers the rest. So a firing needs no lookup, and firings stay in their order.
 
+use raftlog_model::attributes::{ERASE_SUBJECT, SubmitterIdentity};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::schedule::{ScheduleFiring, ScheduleFiringOutcome};
+use raftlog_model::submission::{Submission, SubmissionOperations};
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
-use crate::attributes::SubmitterIdentity;
-use crate::entry::{Payload, Submission, SubmissionOperations};
-use crate::schedule::{ScheduleFiring, ScheduleFiringOutcome};
-
-/// The subject of an erasure.
-pub const ERASE_SUBJECT: &str = "$erase";
+use crate::entry::Payload;
 
 impl RaftReplica {
     /// Appends a firing if it is due, and if neither its schedule nor `$erase` has an operation after `read_through`. Up to that committed

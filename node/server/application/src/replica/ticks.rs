@@ -4,16 +4,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity, TICK_SUBJECT};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::{Submission, SubmissionOperations};
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::RaftReplica;
-use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use crate::entry::{Payload, Submission, SubmissionOperations};
+use crate::entry::Payload;
 
-/// The subject of a tick. Clients cannot submit it.
-pub const TICK_SUBJECT: &str = "$tick";
 /// Minimum time between two ticks of a member.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// A deadline that is further away is looked at again after this long, as the clocks may have been set.

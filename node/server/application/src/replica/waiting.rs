@@ -9,8 +9,8 @@
 
 use std::collections::VecDeque;
 
+use raftlog_model::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::NO_ROUND;
 use raftlog_time::{MonotonicTime, UnixMicros};
 

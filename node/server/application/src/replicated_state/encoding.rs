@@ -3,21 +3,22 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
+use raftlog_model::codec::{LogDecodeError, get_flag, get_u8, get_u32, get_u64};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
+use raftlog_model::parked::ParkedOperationSet;
+use raftlog_model::submission::OPERATIONS_MAX;
+use raftlog_model::table::{GROUPS_MAX, KvTableCursor, ReplicatedKvTable};
 use raftlog_time::UnixMicros;
 
-use super::{RecoverySourceCluster, ReplicatedState};
-use crate::codec::{LogDecodeError, get_flag, get_u8, get_u32, get_u64};
-use crate::entry::OPERATIONS_MAX;
+use super::ReplicatedState;
 use crate::entry::encoding::{
     decode_configuration, decode_joint_configuration, encode_configuration, encode_old_voters,
 };
 use crate::feature_gate::FeatureGateState;
 use crate::keys::IdempotencyKeyTable;
-use crate::parked::ParkedOperationSet;
 use crate::session::{SessionResponseFormat, SessionTable};
-use crate::table::{GROUPS_MAX, KvTableCursor, ReplicatedKvTable};
 
 /// This is added to the feature level in the first byte if there are groups in the table, or outputs.
 const EXTENDED: u8 = 100;

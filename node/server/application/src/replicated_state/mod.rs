@@ -8,41 +8,32 @@ mod tests;
 
 use std::sync::Arc;
 
+use raftlog_model::parked::{ParkedOperationSet, ParkedOperationSetDelta};
+use raftlog_model::submission::{ChainedHashes, Submission};
+use raftlog_model::table::{self, ReplicatedKvTable};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::LogPosition;
 use thiserror::Error;
 
-use crate::entry::{ChainedHashes, LogEntry, Payload, Submission};
-use crate::feature_gate::FeatureGateState;
+use crate::entry::{LogEntry, Payload};
+use crate::feature_gate::{FeatureGateState, has_gated_operation, stores_gated_key};
 use crate::keys::{self, IdempotencyKeyRecord, IdempotencyKeyTable, KEYS_PER_SESSION};
-use crate::parked::{ParkedOperationSet, ParkedOperationSetDelta};
 use crate::session::{self, SessionTable};
-use crate::table::{self, ReplicatedKvTable};
 pub use encoding::{ReplicatedStateDecoder, ReplicatedStateEncodeProgress};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::UnixMicros;
-
-/// The cluster from which this cluster was recovered, and the last operation that both share.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecoverySourceCluster {
-    /// Its ID.
-    pub cluster: ClusterId,
-    /// Index of the last shared operation.
-    pub operation_index: OperationIndex,
-    /// [`crate::entry::running_hash`] over those operations.
-    pub running_hash: u64,
-}
 
 /// The replicated state after a prefix of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicatedState {
     /// Index of the last operation.
     pub operation_index: OperationIndex,
-    /// [`crate::entry::running_hash`] over those operations.
+    /// [`raftlog_model::submission::running_hash`] over those operations.
     pub running_hash: u64,
-    /// [`crate::attributes::attributes_hash`] over those operations.
+    /// [`raftlog_model::attributes::attributes_hash`] over those operations.
     pub attributes_hash: u64,
     /// The first operation with attributes, which may be the next operation; 0 below [`FeatureLevel::ATTRIBUTES`].
     pub attributes_from: OperationIndex,
@@ -64,7 +55,7 @@ pub struct ReplicatedState {
     pub table: ReplicatedKvTable,
     /// The number of entries that have changed `table`.
     pub table_revision: u64,
-    /// The number of operations that are [outputs](crate::outputs); 0 below [`FeatureLevel::OUTPUTS`].
+    /// The number of operations that are [outputs](raftlog_model::outputs); 0 below [`FeatureLevel::OUTPUTS`].
     pub outputs: u64,
     /// The cluster from which this cluster was recovered, if any.
     pub parent: Option<RecoverySourceCluster>,
@@ -460,11 +451,8 @@ impl ReplicatedState {
                 self.feature_gate = FeatureGateState::Called(*call);
                 false
             }
-            Payload::Submission(submission) => submission.uses_gated_feature(),
-            Payload::ConsumerCheckpoint(changes) => changes
-                .0
-                .iter()
-                .any(table::KvTableGroupChange::uses_gated_feature),
+            Payload::Submission(submission) => has_gated_operation(submission),
+            Payload::ConsumerCheckpoint(changes) => changes.0.iter().any(stores_gated_key),
             Payload::Noop
             | Payload::Operation(_)
             | Payload::Configuration(_)

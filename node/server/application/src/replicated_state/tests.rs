@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{OldVoter, RaftMember};
+use raftlog_model::ids::{ClusterId, MemberId};
+use raftlog_model::member::RaftMember;
+use raftlog_model::submission::ClientSessionSequence;
+use raftlog_raft::membership::OldVoter;
 
 use super::*;
-use crate::entry::{ClientSessionSequence, PlainOperation};
+use crate::entry::PlainOperation;
 use crate::session::RESPONSES_PER_SESSION_MAX;
 
 fn payload() -> impl Strategy<Value = Payload> {
@@ -482,8 +484,8 @@ fn check_names_the_mismatch() {
 
 #[test]
 fn outputs_are_counted_rewound_and_kept_in_snapshots() {
-    use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-    use crate::entry::SubmissionOperations;
+    use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+    use raftlog_model::submission::SubmissionOperations;
 
     let submission = |submitter: &'static str| {
         let operation = (EncodedSubjectAndHeaders::default(), Bytes::from_static(b"data"));

@@ -83,7 +83,7 @@ impl PartialEq for SessionsById {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::LogIndex;
+    use raftlog_model::ids::LogIndex;
 
     use super::*;
 

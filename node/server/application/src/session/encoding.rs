@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::codec::{LogDecodeError, get_text, get_u16, get_u32, get_u64, put_text};
+use raftlog_model::ids::{LogIndex, OperationIndex};
+use raftlog_model::submission::CLIENT_ID_BYTES_MAX;
 
 use super::responses::SessionResponses;
 use super::{ClientSession, RESPONSES_PER_SESSION_MAX, SESSIONS_MAX, SessionTable};
-use crate::codec::{LogDecodeError, get_text, get_u16, get_u32, get_u64, put_text};
-use crate::entry::CLIENT_ID_BYTES_MAX;
 
 /// How the responses of a session are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,8 +160,9 @@ impl ClientSession {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::submission::ClientSessionSequence;
+
     use super::*;
-    use crate::entry::ClientSessionSequence;
 
     const LAST: OperationIndex = OperationIndex(2_000);
 

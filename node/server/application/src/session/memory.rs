@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 
 use super::{ClientSession, RESPONSES_PER_SESSION_MAX, SessionTable};
 
@@ -72,14 +72,15 @@ impl ClientSession {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
+    use raftlog_model::submission::{CLIENT_ID_BYTES_MAX, ClientSessionSequence};
     use raftlog_raft::message::LogPosition;
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
     use crate::consensus::ReplicaLog;
-    use crate::entry::{CLIENT_ID_BYTES_MAX, ClientSessionSequence, LogEntry, Payload, PlainOperation};
+    use crate::entry::{LogEntry, Payload, PlainOperation};
     use crate::replicated_state::ReplicatedState;
     use crate::session::{SESSIONS_MAX, SessionSequenceStatus};
 

@@ -18,13 +18,13 @@ mod responses;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::entry::ClientSessionSequence;
 pub(crate) use encoding::SessionResponseFormat;
 pub(crate) use older::OlderSessionResponses;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use responses::SessionResponses;
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::submission::ClientSessionSequence;
 
 use by_id::SessionsById;
+use responses::SessionResponses;
 
 /// Limit on the responses that one session remembers.
 pub const RESPONSES_PER_SESSION_MAX: usize = 1_024;

@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
+use raftlog_model::submission::ClientSessionSequence;
 
 use super::responses::SessionResponses;
 use super::{SESSION_BYTES, SessionSequenceStatus, SessionUndo};
-use crate::entry::ClientSessionSequence;
 
 /// Limit on the approximate memory of all records, in bytes: enough for millions of operations.
 const BYTES_MAX: usize = 8 << 20;
@@ -160,7 +160,7 @@ impl SessionHistory {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
     use raftlog_raft::message::LogPosition;
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;

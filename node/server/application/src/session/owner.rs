@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
+use raftlog_model::submission::CLIENT_ID_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{OPENED_PREFIX, SessionTable};
-use crate::entry::CLIENT_ID_BYTES_MAX;
 
 /// Stands between name and owner. Clients must not use it in a name.
 pub const SEPARATOR: &str = "\0by\0";

@@ -6,7 +6,7 @@
 
 use std::iter;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 /// Limit on the runs of a block. A change decodes and encodes one block.
 const RUNS_MAX: usize = 64;

@@ -1,12 +1,11 @@
 //! Submissions with conditions and idempotency keys.
 
 use bytes::Bytes;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::submission::{IdempotencyDigest, IdempotencyKeyFingerprint, SubmissionOperations};
 use raftlog_time::UnixMicros;
 
 use super::*;
-use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use crate::entry::SubmissionOperations;
-use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use crate::proposal::{AppendCondition, SubjectLookupResponse};
 
 /// A submission with an operation for each subject.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta};
 use raftlog_time::UnixMicros;
 
 use super::append::submission;
 use super::*;
 use crate::feature_gate::{ArchiverVersion, FeatureGateState, StoredArchiverCall};
-use crate::table::{KvTableGroupChange, ReplicatedKvTableDelta};
 
 impl RaftTestCluster {
     fn set_hour(&mut self, hour: u64) {

@@ -1,13 +1,13 @@
 //! The replicated state follows the feature level in the log. Members of the newer version support [`FeatureLevel::REHEARSED`].
 
 use proptest::prelude::*;
+use raftlog_model::parked::ParkedOperationSet;
 use raftlog_time::UnixMicros;
 
 use super::append::submission;
 use super::table::checkpoint;
 use super::*;
 use crate::StateMachineWakeOutcome;
-use crate::parked::ParkedOperationSet;
 
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
 const LATEST: FeatureLevel = FeatureLevel::LATEST;

@@ -17,9 +17,10 @@ mod trace_contexts;
 
 use std::time::Duration;
 
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, NodeNumber, OperationIndex, RequestId, Term};
+use raftlog_model::submission::ClientSessionSequence;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{LogIndex, NodeNumber, OperationIndex, RequestId, Term};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::{RaftConfig, RaftRole};
 use raftlog_time::MonotonicTime;
@@ -27,7 +28,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::RaftReplica;
 use crate::consensus::{ReplicaEffect, ReplicaLog, ReplicaMessage, ReplicaMessageBody};
-use crate::entry::{ClientSessionSequence, LogEntry, Payload, PlainOperation};
+use crate::entry::{LogEntry, Payload, PlainOperation};
 use crate::proposal::{
     CommittedProposal, Proposal, ProposalBatch, ProposalEffect, ProposalRejection, ProposalStreamId,
     SubjectLookupId,

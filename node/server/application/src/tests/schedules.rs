@@ -1,12 +1,13 @@
 //! The leader's checks of a firing.
 
+use raftlog_model::schedule::ScheduleFiring;
+use raftlog_model::schedule::ScheduleFiringOutcome::{self, Appended, Blocked, Early, Outdated, Superseded};
+use raftlog_model::submission::SubmissionOperations;
+
 use super::append::submission;
 use super::feature_gate::started;
 use super::*;
-use crate::entry::SubmissionOperations;
 use crate::proposal::SubjectLookupResponse;
-use crate::schedule::ScheduleFiring;
-use crate::schedule::ScheduleFiringOutcome::{self, Appended, Blocked, Early, Outdated, Superseded};
 
 const SCHEDULE: &str = "$schedule/a#b";
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 use super::*;
-use crate::codec::LogDecodeError;
 use crate::replicated_state::{EntryValidationError, ReplicatedStateDecoder, ReplicatedStateEncodeProgress};
-use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 /// Gives a group one value, or removes it if the value is empty.
 fn setting(name: &str, value: &'static str) -> Arc<ReplicatedKvTableDelta> {

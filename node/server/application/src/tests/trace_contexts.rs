@@ -1,13 +1,12 @@
 //! A retry is a duplicate whichever trace context it has.
 
 use bytes::Bytes;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::submission::{IdempotencyDigest, SubmissionOperations};
 use raftlog_time::UnixMicros;
 
 use super::append::with_key;
 use super::*;
-use crate::attributes::EncodedSubjectAndHeaders;
-use crate::entry::SubmissionOperations;
-use crate::keys::IdempotencyDigest;
 
 type TestHeaders = &'static [(&'static str, &'static str)];
 

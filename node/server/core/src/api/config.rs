@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::NodeNumber;
 use raftlog_replicate_log::expiry::ExpiryRules;
 
 /// The settings of a node, which stay the same while it runs.

@@ -10,8 +10,8 @@
 //!
 //! A member that has never responded to this leader is no obstacle. It applies erasures and cutoffs when it returns.
 
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelBlocker};
+use raftlog_model::ids::NodeNumber;
 use raftlog_raft::message::ReportedExecutor;
 
 /// Why a leader refuses schedules, expiry or erasure.

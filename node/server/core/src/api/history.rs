@@ -1,9 +1,10 @@
 //! The history of a member that keeps all operations, and the messages by which it copies them from other members.
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::lineage::RecoverySourceCluster;
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 
 use crate::history_file::RetainedHistoryStart;
 

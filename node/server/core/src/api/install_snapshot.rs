@@ -1,7 +1,7 @@
 //! The messages of an InstallSnapshot transfer between a leader and a follower. The runtime adds and checks the cluster ID.
 
 use bytes::Bytes;
-use raftlog_raft::ids::{LogIndex, MemberId, Term};
+use raftlog_model::ids::{LogIndex, MemberId, Term};
 use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::history::HistoryOffer;

@@ -10,12 +10,13 @@ mod status;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::archiver::ArchiverCall;
 use raftlog_application::consensus::ReplicaMessage;
-use raftlog_application::expiry::{ExpiryCutoffs, ExpiryRules};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_model::archiver::ArchiverCall;
+use raftlog_model::expiry::{ExpiryCutoffs, ExpiryRules};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_storage::{DiskError, DiskIoOp, DiskOpId, DiskOpOutcome};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
@@ -27,10 +28,10 @@ pub use raftlog_application::proposal::{
     AppendCondition, CommittedProposal, Proposal, ProposalBatch, ProposalRejection, ProposalStreamId,
     SubjectLookupId, SubjectLookupResponse,
 };
-pub use raftlog_application::replicated_state::RecoverySourceCluster;
+pub use raftlog_model::ids::RequestId;
+pub use raftlog_model::lineage::RecoverySourceCluster;
 pub use raftlog_raft::ReadIndexCounts;
 pub use raftlog_raft::effect::ElectionCause;
-pub use raftlog_raft::ids::RequestId;
 pub use raftlog_raft::membership::LeaderInfo;
 pub use raftlog_replicate_log::{
     ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, LeadershipUpdate, OperationPosition,
@@ -388,7 +389,7 @@ pub enum NodeOutput {
     CopyHistory(Box<HistoryCopyRequest>),
     /// Send this message to this node's own replicator.
     Replicator(ToReplicator),
-    /// Query the replicator for the [`raftlog_application::entry::SubmissionContentHash`] of a committed submission. A proposal waits for the
+    /// Query the replicator for the [`raftlog_model::submission::SubmissionContentHash`] of a committed submission. A proposal waits for the
     /// response, [`NodeInput::OperationHashed`].
     HashOperation {
         /// The ID of the proposal.

@@ -1,8 +1,8 @@
 //! Results of requests, and the reasons why requests are rejected.
 
 use bytes::Bytes;
-use raftlog_application::table::ReplicatedKvTable;
-use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_raft::membership::LeaderInfo;
 use raftlog_storage::snapshots::StoredSnapshotManifest;
 

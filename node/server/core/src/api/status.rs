@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::archiver::LatestArchiverCalls;
-use raftlog_application::replicated_state::RecoverySourceCluster;
+use raftlog_model::archiver::LatestArchiverCalls;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_proto::v1::{ExecutorStatus, ExpiryStatus, ScheduleStatus};
 use raftlog_raft::ReadIndexCounts;
 use raftlog_raft::effect::ElectionCause;
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_replicate_log::version::VersionMismatch;
 

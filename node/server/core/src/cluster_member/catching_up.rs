@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
+use raftlog_model::ids::{LogIndex, MemberId};
 use raftlog_raft::FollowerProgress;
-use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_time::MonotonicTime;
 
 use crate::snapshot::sender::{SnapshotSendProgress, SnapshotSender};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 /// Minimum time between reports, unless clients wait for them.

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_application::RaftReplica;
-use raftlog_application::clock_corrections::ClockCorrections;
-use raftlog_application::entry::SubmissionOperations;
-use raftlog_application::table::{CHANGES_BYTES_MAX, KvTableCursor, ReplicatedKvTableDelta};
+use raftlog_model::clock::ClockCorrections;
+use raftlog_model::ids::Term;
+use raftlog_model::submission::SubmissionOperations;
+use raftlog_model::table::{CHANGES_BYTES_MAX, KvTableCursor, ReplicatedKvTableDelta};
 use raftlog_proto::v1::ExpiryReviewResponse;
-use raftlog_raft::ids::Term;
 use raftlog_replicate_log::expiry::{ExpiryRecord, expire_operation};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::MonotonicTime;

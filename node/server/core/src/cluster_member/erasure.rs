@@ -7,8 +7,8 @@
 //!
 //! After a crash, it begins again.
 
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
 
 use super::{JoinedNodeCore, feed_context};
 use crate::api::NodeOutput;

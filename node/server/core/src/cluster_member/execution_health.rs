@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::api::ReplicatorProgress;

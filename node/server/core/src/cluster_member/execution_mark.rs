@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::feed_context;

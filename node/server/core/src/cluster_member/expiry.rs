@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::RaftReplica;
 use raftlog_application::feature_gate::FeatureGateState;
-use raftlog_application::{RaftReplica, STEP_MAX};
+use raftlog_model::clock::STEP_MAX;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, ExpiryObstacleKind};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::expiry::{
     ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRule, ExpiryRules,

@@ -1,6 +1,6 @@
 //! Collects the settings of the members, from which a leader [decides](crate::api::feature_obstacle) on schedules, expiry and erasure.
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_raft::message::ReportedExecutor;
 use raftlog_time::MonotonicTime;
 

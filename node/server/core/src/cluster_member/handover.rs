@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::{NodeNumber, RequestId};
 use raftlog_raft::effect::LeadershipTransferRejection;
-use raftlog_raft::ids::{NodeNumber, RequestId};
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;

@@ -1,8 +1,8 @@
 //! The log on disk. A node compacts its log in memory by its snapshots, so that its memory and the time of its next start stay bounded.
 //! The log on disk follows as far as the history has [moved](super::moved_history), or at once if the member keeps no history.
 
+use raftlog_model::ids::LogIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;

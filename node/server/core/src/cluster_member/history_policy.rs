@@ -1,7 +1,7 @@
 //! Whether a member keeps its history. It does unless its replicator has a cap, and `--retain-all` on the node overrules a cap. The
 //! replicator applies the same rule to the same two facts, so both processes agree.
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 
 use super::JoinedNodeCore;
 use crate::history_file::ReplicatorHasCap;

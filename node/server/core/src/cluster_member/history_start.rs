@@ -7,8 +7,8 @@
 
 use std::cmp::Ordering;
 
+use raftlog_model::feature::FeatureLevel;
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::log::RaftLogState as _;
 use raftlog_time::MonotonicTime;
 

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use raftlog_application::consensus::ReplicaLog;
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
 use raftlog_storage::snapshots::{SnapshotStore, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftlog_application::RaftReplica;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::MonotonicTime;
 

@@ -4,11 +4,11 @@
 //! everything. So whatever a member has acknowledged is on its disks, and the argument of Raft covers the history too. The two gates are
 //! [`JoinedNodeCore::may_discard`] for compaction, and [`SnapshotInstallPrecondition`] for the snapshots of a leader.
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
+use raftlog_model::ids::{LogIndex, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
+use raftlog_model::member::RaftMember;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::RaftLogState as _;
-use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::{CopiedOperations, OperationPosition};
 use raftlog_storage::snapshots::StoredSnapshotManifest;

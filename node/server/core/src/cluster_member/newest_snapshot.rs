@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::snapshots::{SnapshotChecksum, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 

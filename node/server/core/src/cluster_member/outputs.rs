@@ -1,4 +1,4 @@
-//! The leader asks its replicator for the [outputs](raftlog_application::outputs) that its log lacks, and appends them.
+//! The leader asks its replicator for the [outputs](raftlog_model::outputs) that its log lacks, and appends them.
 //!
 //! The request stays open until there are outputs, so a new output needs no round trip between node and replicator. The leader repeats it
 //! whenever its term, the number of outputs in its log, or the stream has changed.
@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::StateMachineOutputBatch;
 use raftlog_time::MonotonicTime;
 

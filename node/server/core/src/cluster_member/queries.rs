@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use bytes::Bytes;
+use raftlog_model::ids::{OperationIndex, RequestId, Term};
 use raftlog_proto::QUERIES_MAX;
-use raftlog_raft::ids::{OperationIndex, RequestId, Term};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{

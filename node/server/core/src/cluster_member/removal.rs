@@ -3,7 +3,7 @@
 //! Only the version on disk counts, because the next start acts on it. It is cleared once a later configuration that lists the member is
 //! committed and on disk: the member was added again.
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::store::FULL_DISK_RETRY_INTERVAL;

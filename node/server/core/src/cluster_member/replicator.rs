@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::RaftReplica;
-use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
+use raftlog_model::ids::{ClusterId, OperationIndex, RequestId};
 use raftlog_raft::message::ReportedExecutor;
 use raftlog_time::MonotonicTime;
 

@@ -1,7 +1,7 @@
 //! Translates the result of a transfer of leadership from the terms of consensus into the node's output.
 
+use raftlog_model::ids::{MemberId, RequestId};
 use raftlog_raft::effect;
-use raftlog_raft::ids::{MemberId, RequestId};
 
 use super::JoinedNodeCore;
 use crate::api::{LeaderTransferError, LeaderTransferResponse, NodeOutput};

@@ -2,7 +2,7 @@
 //! Followers warn too, so a rolling change shows it before it reaches the leader.
 
 use raftlog_application::RaftReplica;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use crate::feed::NodeToReplicatorSender;
 use crate::notice::NodeDiagnosticNotice;

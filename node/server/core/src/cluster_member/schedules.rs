@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::Term;
 use raftlog_proto::v1::{self, ScheduleWalkObstacle};
-use raftlog_raft::ids::Term;
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::schedule::ScheduleFiringOutcome;
 use raftlog_replicate_log::schedule_batch::{DueScheduleBatch, DueScheduleBatchOutcome};

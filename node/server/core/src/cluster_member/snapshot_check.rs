@@ -3,7 +3,7 @@
 
 use raftlog_application::RaftReplica;
 use raftlog_application::entry::LogEntry;
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::SnapshotStore;

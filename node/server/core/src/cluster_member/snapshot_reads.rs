@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_raft::ids::{LogIndex, RequestId};
+use raftlog_model::ids::{LogIndex, RequestId};
 use raftlog_storage::snapshots::SnapshotStore;
 
 use crate::api::SnapshotId;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_application::feature_gate::FeatureGateState;
-use raftlog_raft::ids::{OperationIndex, RequestId};
+use raftlog_model::ids::{OperationIndex, RequestId};
 use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
 use raftlog_replicate_log::STATE_HEADER_BYTES;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotStoreEvent};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_raft::RaftRole;
-use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_time::MonotonicTime;
 
 use super::JoinedNodeCore;

@@ -2,7 +2,7 @@
 
 use anyhow::{Error, anyhow};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_model::ids::{LogIndex, MemberId};
 use raftlog_raft::{FollowerProgress, RaftRole, SnapshotInstallOutcome};
 use raftlog_storage::snapshots::{SnapshotStoreEvent, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;

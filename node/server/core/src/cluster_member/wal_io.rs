@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use raftlog_application::consensus::ReplicaPersistRequest;
 use raftlog_application::entry::LogEntry;
+use raftlog_model::ids::{LogIndex, MemberId, RequestId};
 use raftlog_raft::durability::PersistTicket;
-use raftlog_raft::ids::{LogIndex, MemberId, RequestId};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::RunningHashAtEntry;
 use raftlog_storage::{Wal, WalAppend};

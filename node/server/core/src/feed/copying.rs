@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::{MemberId, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, CopyRefusal};
 use raftlog_time::MonotonicTime;
 

@@ -1,6 +1,6 @@
 //! Tells the replicator the cluster's feature level, so that it sends no operation to an archiver that lacks the level of that operation.
 
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_model::feature::FeatureLevel;
 use raftlog_raft::log::RaftLogState as _;
 
 use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};

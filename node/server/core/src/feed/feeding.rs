@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use raftlog_application::entry::LogEntry;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::PackedOperations;
 
 use super::read_back::ReplicatorSenderWalBuffer;
@@ -102,7 +102,10 @@ impl ReplicatorSendWindow {
     /// The operations among these entries that were not sent, and the weight of all entries.
     fn pack<'a>(&self, entries: impl Iterator<Item = &'a LogEntry> + Clone) -> (PackedOperations, usize) {
         let bytes = entries.clone().map(LogEntry::weight).sum();
-        (PackedOperations::new(entries, self.next), bytes)
+        (
+            PackedOperations::new(entries.map(LogEntry::operations), self.next),
+            bytes,
+        )
     }
 
     /// The message with these operations; `None` if it would contain nothing new for the replicator.

@@ -1,11 +1,11 @@
 //! The feed's part in a history that moves to the replicator: it asks for the replicator's promise, and decides when to copy.
 
-use raftlog_application::replicated_state::RecoverySourceCluster;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::lineage::RecoverySourceCluster;
+use raftlog_model::member::RaftMember;
 use raftlog_planted::plant;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::RaftLogState as _;
-use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::MonotonicTime;
 

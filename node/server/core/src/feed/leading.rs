@@ -4,8 +4,8 @@
 
 use anyhow::bail;
 use raftlog_application::consensus::ReplicaLog;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedOperationsReport;
 
 use super::parking::ParkedOperationSetSync;

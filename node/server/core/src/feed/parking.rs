@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use raftlog_application::consensus::ReplicaLog;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
 use raftlog_raft::log::RaftLogState as _;
 use raftlog_replicate_log::{CommittedParkedOperations, ParkedOperationsReport};
 

@@ -1,7 +1,7 @@
 //! Entries that have left memory and are read back from disk for the feed.
 
 use raftlog_application::entry::LogEntry;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 
 use super::{BATCH_BYTES_MAX, ReplicatorSenderEffect};
 
@@ -79,10 +79,11 @@ impl ReplicatorSenderWalBuffer {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-    use raftlog_application::entry::{Payload, Submission, SubmissionOperations};
+    use raftlog_application::entry::Payload;
     use raftlog_application::replicated_state::ReplicatedState;
-    use raftlog_raft::ids::Term;
+    use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+    use raftlog_model::ids::Term;
+    use raftlog_model::submission::{Submission, SubmissionOperations};
     use raftlog_time::UnixMicros;
 
     use super::*;

@@ -1,7 +1,7 @@
 //! Sends the state of a snapshot to the replicator, one chunk at a time.
 
 use bytes::Bytes;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 
 use super::ReplicatorSenderEffect;
 use crate::api::ToReplicator;

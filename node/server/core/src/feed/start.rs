@@ -1,9 +1,9 @@
 //! Decides where a replicator continues, by comparing its log with the node's.
 
 use raftlog_application::entry::LogEntry;
-use raftlog_application::replicated_state::RecoverySourceCluster;
+use raftlog_model::ids::{LogIndex, OperationIndex};
+use raftlog_model::lineage::RecoverySourceCluster;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_replicate_log::LogOperation;
 
@@ -316,7 +316,7 @@ fn entry_to_feed(
 /// The position of an operation of that entry.
 fn position_in(entry: &LogEntry, index: OperationIndex) -> Option<OperationPosition> {
     let mut operations = Vec::new();
-    LogOperation::extend_from(&mut operations, entry);
+    LogOperation::extend_from(&mut operations, &entry.operations());
     operations
         .iter()
         .find(|operation| operation.index == index)

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_model::member::RaftMember;
 use raftlog_time::{ExponentialBackoff, MonotonicTime};
 
 use crate::api::PeerBootstrapState;

@@ -3,8 +3,9 @@
 
 pub(super) mod formation;
 
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, RequestId};
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::MonotonicTime;
 
 use super::api::BootstrapRejection;

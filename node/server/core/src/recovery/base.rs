@@ -5,8 +5,8 @@
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{SnapshotCorruption, SnapshotStore};
 use raftlog_storage::{DiskBackend, StorageOpenError, WalAppend};

@@ -10,10 +10,10 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::session::SessionTable;
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::LogIndex;
 use raftlog_planted::plant;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
@@ -22,7 +22,6 @@ use raftlog_storage::snapshots::{SnapshotCorruption, SnapshotStore};
 use raftlog_storage::{DiskBackend, StorageOpenError, Wal, WalOptions};
 
 use super::api::NodeLimits;
-
 use super::log_budget::LogSizeBudget;
 use super::log_size::LogSizeEstimator;
 use super::snapshot::replicated_state::unsupported;

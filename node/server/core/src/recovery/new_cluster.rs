@@ -3,9 +3,10 @@
 
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_model::ids::LogIndex;
+use raftlog_model::member::RaftMember;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::LogIndex;
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DiskBackend, StorageOpenError, WalAppend};
 

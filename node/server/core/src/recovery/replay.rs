@@ -6,8 +6,8 @@
 use anyhow::{anyhow, bail};
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
+use raftlog_model::ids::{LogIndex, MemberId};
 use raftlog_raft::durability::HardState;
-use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::WalReplayItem;
 use raftlog_storage::snapshots::SnapshotStore;
@@ -146,7 +146,7 @@ impl WalReplayer {
 mod tests {
     use raftlog_application::entry::Payload;
     use raftlog_application::replicated_state::ReplicatedState;
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
 
     use super::*;
 

@@ -7,8 +7,8 @@
 
 use anyhow::bail;
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_application::entry::OPERATIONS_MAX;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::submission::OPERATIONS_MAX;
 use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::StoredSnapshotManifest;

@@ -2,8 +2,8 @@
 //! towards a majority for operations that it does not have.
 
 use raftlog_application::RaftReplica;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::contents::{self, SnapshotContentsInfo};

@@ -8,10 +8,10 @@ use anyhow::bail;
 use bytes::Bytes;
 use raftlog_application::RaftReplica;
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::{LogIndex, MemberId};
 use raftlog_raft::RaftRole;
 use raftlog_raft::durability::PersistTicket;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{
     SnapshotLengthMode, SnapshotStore, SnapshotStoreEvent, SnapshotStoreRejection, StoredSnapshotManifest,
 };

@@ -1,8 +1,8 @@
 //! Reads the replicated state out of a snapshot.
 
-use raftlog_application::codec::LogDecodeError;
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
-use raftlog_raft::feature::{FeatureLevelRange, UnsupportedFeatureLevel};
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::feature::{FeatureLevelRange, UnsupportedFeatureLevel};
 use raftlog_storage::snapshots::{SnapshotStore, StoredSnapshotManifest};
 use raftlog_storage::{DiskBackend, StorageOpenError};
 
@@ -101,7 +101,7 @@ pub(crate) fn read(
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
     use raftlog_raft::membership::MembershipConfig;
 
     use super::*;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_model::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreRejection, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 

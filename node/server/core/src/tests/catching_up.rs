@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 
 use super::node::proposal;
 use super::pair::{LeaderLearnerFixture, pair_config, raft, take_snapshot};

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
+
 use super::pod::NodeReplicatorFixture;
 use crate::{ProposalRejection, SnapshotPolicy};
-use raftlog_raft::ids::OperationIndex;
 
 fn every_bytes(bytes: u64) -> SnapshotPolicy {
     SnapshotPolicy {

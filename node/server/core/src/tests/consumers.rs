@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
 use raftlog_time::UnixMicros;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_replicate_log::ParkedOperationsReport;
 
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ExecutorStatus, ExpiryObstacleKind};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord, ExpiryReviewRequest, ExpiryRules};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, RetainedHistory};
 use raftlog_time::UnixMicros;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::ClusterId;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::ClusterId;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, StorageOpenError};
 

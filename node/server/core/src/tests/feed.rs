@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::follower::FollowerFixture;
 use super::node::{TestExecutionMode, TestNode, empty_disk, proposal};

@@ -5,9 +5,10 @@ use std::time::Duration;
 use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaLog, ReplicaMessage, ReplicaMessageBody};
 use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, Term};
+use raftlog_model::member::RaftMember;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 

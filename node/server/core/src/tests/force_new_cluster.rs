@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::{ClientSessionSequence, Payload, PlainOperation};
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_application::entry::{Payload, PlainOperation};
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::submission::ClientSessionSequence;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, MemberId};
+use raftlog_model::member::RaftMember;
 use raftlog_storage::simulated::MemoryDisk;
 
 use super::follower::{invitation, others};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::consensus::ReplicaMessageBody;
-use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
+use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, End, Handover, Load, LogTime};
 
 use super::consumers::{assert_controls, checkpoint, groups, last_checkpoint, received, replace_group};

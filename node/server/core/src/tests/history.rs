@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_replicate_log::RetainedHistory;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::SeedableRng as _;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::NodeNumber;
+use raftlog_model::member::RaftMember;
 use raftlog_time::UnixMicros;
 
 use super::node::proposal;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::NodeNumber;
 
 use super::history_cluster::HistoryRetentionTestCluster;
 use super::node::{TestNode, config, empty_disk, waiting_config};

@@ -1,15 +1,14 @@
 //! A node with its disk. The test plays everything else.
 
-use raftlog_raft::feature::FeatureLevel;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::entry::PlainOperation;
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, StorageOpenError};
 use raftlog_time::MonotonicTime;

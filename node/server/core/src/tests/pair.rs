@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use raftlog_application::RaftReplica;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, NodeNumber};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, NodeNumber};
+use raftlog_model::member::RaftMember;
 use raftlog_raft::log::LastCompactedEntryInfo;
-use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::DiskBackend as _;
 use raftlog_storage::simulated::MemoryDisk;

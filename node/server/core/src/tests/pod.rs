@@ -1,11 +1,11 @@
 //! A cluster of one node with a simulated replicator.
 
-use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 
-use raftlog_application::entry::{ClientSessionSequence, PlainOperation, running_hash};
-use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_application::entry::PlainOperation;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::{ClientSessionSequence, running_hash};
 use raftlog_replicate_log::{
     ConsumersControl, CopiedOperations, LogOperation, RetainedHistory, RetentionCap,
 };

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::{OperationIndex, Term};
+
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through};
 use crate::{
     FromReplicator, NodeInput, ReplicatorProgress, ReplicatorStreamCloseReason, ReplicatorStreamEvent,
     RequestId, StateMachineQuery, StateMachineQueryError, ToReplicator,
 };
-use raftlog_raft::ids::{OperationIndex, Term};
 
 /// The only voter of its cluster, with five operations. Its replicator has received all and executed none.
 fn node_with_replicator() -> TestNode {

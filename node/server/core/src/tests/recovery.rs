@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_application::entry::Payload;
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 
 use super::follower::FollowerFixture;
 use super::node::corrupt_end_of_log;

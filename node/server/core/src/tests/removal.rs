@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::{LogIndex, Term};
+
 use super::follower::{FollowerFixture, others};
 use super::node::{TestNode, corrupt_end_of_log};
 use crate::{NodeCoreStatus, NodeInput};
-use raftlog_raft::ids::{LogIndex, Term};
 
 #[test]
 fn removed_member_reports_it_also_after_a_restart() {

@@ -1,6 +1,6 @@
 //! Replicators that are restored from the node's snapshot.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_storage::snapshots::CHUNK_BYTES;
 
 use super::pod::{MockReplicator, NodeReplicatorFixture};

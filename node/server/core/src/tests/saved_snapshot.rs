@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::{MemberId, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{CHUNK_BYTES, SnapshotFileWriter};

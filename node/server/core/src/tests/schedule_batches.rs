@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use raftlog_application::entry::SubmissionOperations;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_replicate_log::schedule::ScheduleFiring;
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_application::entry::PlainOperation;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::ClientSessionSequence;
 
 use super::node::{TestNode, empty_disk};
 use crate::{NodeInput, Proposal, ProposalBatch};

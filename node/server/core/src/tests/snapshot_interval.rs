@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::SubmissionOperations;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 
 use super::node::{TestNode, config, proposal};
 use super::pair::{LeaderLearnerFixture, STATE_BYTES, compact, disk_with_cap, pair_config, take_snapshot};

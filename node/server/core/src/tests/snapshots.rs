@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::{CHUNK_BYTES, PENDING_BYTES_MAX};
 use raftlog_storage::{DiskBackend as _, DiskIoOp};
 

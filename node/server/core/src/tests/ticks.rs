@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_application::TICK_SUBJECT;
 use raftlog_application::entry::Payload;
+use raftlog_model::attributes::TICK_SUBJECT;
 use raftlog_time::UnixMicros;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotLengthMode, StoredSnapshotManifest};

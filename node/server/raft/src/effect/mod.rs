@@ -2,8 +2,9 @@
 
 mod notice;
 
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex, RequestId};
+
 use crate::durability::{HardState, PersistTicket};
-use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId};
 use crate::membership::change::MembershipChangeRejection;
 use crate::membership::{LeaderInfo, MembershipConfig};
 use crate::message::{RaftMessage, RunningHashAtEntry};

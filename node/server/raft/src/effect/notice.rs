@@ -3,9 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::feature::{FeatureLevel, FeatureLevelRange};
-use crate::ids::{LogIndex, NodeNumber, Term};
-use crate::membership::{MembershipConfig, RaftMember};
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, NodeNumber, Term};
+use raftlog_model::member::RaftMember;
+
+use crate::membership::MembershipConfig;
 
 /// How a leader was elected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,8 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use crate::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+
 use crate::membership::MembershipConfig;
 use crate::message::LogPosition;
 pub use state::{ControlPayload, RaftEntry, RaftLogState};

@@ -2,9 +2,10 @@
 
 use std::fmt::{Debug, Display};
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, Term};
+
 use super::LastCompactedEntryInfo;
-use crate::feature::FeatureLevel;
-use crate::ids::{LogIndex, Term};
 use crate::membership::MembershipConfig;
 use crate::message::LogPosition;
 

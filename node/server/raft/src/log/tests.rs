@@ -1,9 +1,9 @@
 //! The log, with a state that only counts operations.
 
 use proptest::prelude::*;
+use raftlog_model::feature::FeatureLevel;
 
 use super::*;
-use crate::feature::FeatureLevel;
 
 type CountingLog = super::RaftLog<TestCountingLogState>;
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, RequestId};
+use raftlog_model::member::RaftMember;
 use thiserror::Error;
 
-use super::{LeaderInfo, MembershipConfig, OldVoter, RaftMember};
-use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId};
+use super::{LeaderInfo, MembershipConfig, OldVoter};
 
 /// Limit on the members of a configuration, leaving members included.
 pub const MEMBERS_MAX: usize = 64;

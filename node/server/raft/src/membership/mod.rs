@@ -4,24 +4,9 @@ pub mod change;
 
 use std::cmp::Reverse;
 
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber};
+use raftlog_model::member::RaftMember;
 use smallvec::SmallVec;
-
-use crate::ids::{LogIndex, MemberId, NodeNumber};
-
-/// One member of a configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RaftMember {
-    /// Its ID.
-    pub id: MemberId,
-    /// Its node number.
-    pub node: NodeNumber,
-    /// `HOST:PORT` of the services for nodes.
-    pub peer_address: String,
-    /// `HOST:PORT` of the services for clients.
-    pub client_address: String,
-    /// Whether it is a voter; otherwise it is a learner.
-    pub voter: bool,
-}
 
 /// The leader, and where clients reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]

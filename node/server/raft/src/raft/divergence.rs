@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, Term};
 use raftlog_time::MonotonicTime;
 
 use super::{message_to, own_node, to_voters};
 use crate::application::{RaftApplication, RaftEffectOf};
 use crate::config::RaftConfig;
 use crate::effect::RaftEffect;
-use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::log::{LastCompactedEntryInfo, RaftEntry as _, RaftLog};
 use crate::message::{LogPosition, RaftMessageBody, RunningHashAtEntry};
 

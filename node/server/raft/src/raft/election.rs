@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_model::ids::{LogIndex, MemberId, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
@@ -10,7 +11,6 @@ use super::{Raft, RoleState, to_voters};
 use crate::application::RaftApplication;
 use crate::durability::PersistTicket;
 use crate::effect::{ElectionCause, RaftNotice};
-use crate::ids::{LogIndex, MemberId, Term};
 use crate::log::ControlPayload;
 use crate::membership::MembershipConfig;
 use crate::message::{RaftMessageBody, RequestVote, VoteResponse};
@@ -289,8 +289,9 @@ impl<A: RaftApplication> Raft<A> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_model::member::RaftMember;
+
     use super::*;
-    use crate::membership::RaftMember;
     use VoteResponse::{Granted, GrantedIfAll, Rejected};
 
     fn id(n: u64) -> MemberId {

@@ -1,4 +1,4 @@
-//! Feature levels in consensus (see [`crate::feature`]). A leader raises the level for one of two reasons:
+//! Feature levels in consensus (see [`raftlog_model::feature`]). A leader raises the level for one of two reasons:
 //!
 //! - The cluster is new, or a command asks for it. The leader appends the highest level that all members support, once they have just
 //!   confirmed that.
@@ -7,6 +7,9 @@
 //!
 //! A member that does not support the level reports that, and ignores messages of that level.
 
+use raftlog_model::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
+use raftlog_model::ids::{MemberId, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
@@ -14,10 +17,7 @@ use super::leader::ReadOnlyLeaderState;
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftNotice;
-use crate::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
-use crate::ids::{MemberId, OperationIndex};
 use crate::log::{ControlPayload, RaftEntry, RaftLogState};
-use crate::membership::RaftMember;
 use crate::message::RaftMessageBody;
 
 /// A leader's plan to raise the level to the highest that all members support.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::{LogIndex, MemberId, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
@@ -10,7 +11,6 @@ use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::config::ELECTION_TIMEOUT_MAX;
 use crate::effect::RaftNotice;
-use crate::ids::{LogIndex, MemberId, Term};
 use crate::log::{RaftEntry as _, RaftLogState};
 use crate::message::{
     AppendEntries, AppendEntriesResponse, LogConflict, LogPosition, NO_ROUND, RaftMessageBody,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 
-use crate::feature::FeatureLevel;
-use crate::ids::LogIndex;
 use crate::message::{ReportedExecutor, StorageFullStatus};
 
 /// A leader whose replicator has not executed for this long transfers leadership. A restart of the replicator, or a few failed attempts,

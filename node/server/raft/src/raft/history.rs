@@ -10,15 +10,15 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex};
+use raftlog_model::member::RaftMember;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::progress::FollowerProgress;
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
-use crate::ids::{LogIndex, MemberId, OperationIndex};
 use crate::log::LastCompactedEntryInfo;
-use crate::membership::RaftMember;
 use crate::message::LogPosition;
 
 const LACKS_HISTORY: &str = "another member needs older entries than it has";

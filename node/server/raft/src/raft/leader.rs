@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use raftlog_model::ids::{LogIndex, MemberId, RequestId, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
@@ -15,7 +16,6 @@ use super::{FollowerProgress, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::config::RaftConfig;
 use crate::effect::{ElectionCause, RaftEffect, RaftNotice};
-use crate::ids::{LogIndex, MemberId, RequestId, Term};
 use crate::log::{RaftLog, RaftLogState};
 use crate::membership::MembershipConfig;
 use crate::membership::change::MembershipChangeRejection;

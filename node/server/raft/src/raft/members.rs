@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_model::ids::{LogIndex, MemberId, RequestId};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::{FollowerProgress, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::{MembershipSummary, RaftEffect, RaftNotice};
-use crate::ids::{LogIndex, MemberId, RequestId};
 use crate::log::ControlPayload;
 use crate::membership::MembershipConfig;
 use crate::membership::change::{MembershipChange, MembershipChangeRejection};

@@ -22,6 +22,8 @@ mod watchdog;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
@@ -30,8 +32,6 @@ use crate::application::{RaftApplication, RaftEffectOf, RaftMessageOf};
 use crate::config::RaftConfig;
 use crate::durability::{DurabilityTracker, HardState, PersistTicket};
 use crate::effect::{ElectionCause, PersistRequest, RaftEffect, RaftNotice};
-use crate::feature::FeatureLevel;
-use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::load::WriteLoadMeter;
 use crate::log::{RaftLog, RaftLogState as _};
 use crate::membership::{LeaderInfo, MembershipConfig};

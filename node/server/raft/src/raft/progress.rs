@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_time::MonotonicTime;
 
 use super::health::EXECUTION_FAILURE_TIMEOUT;
-use crate::feature::{FeatureLevel, FeatureLevelRange};
-use crate::ids::{LogIndex, OperationIndex};
 use crate::log::{LastCompactedEntryInfo, RaftLog, RaftLogState};
 use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadIndexResponse, ReportedExecutor};
 

@@ -1,12 +1,12 @@
 //! The methods by which an application appends entries. The application decides which entries to append. Unless it limits them in another
 //! way, it first has to check [`Raft::pause_reason`], [`Raft::shortage`] and [`Raft::memory_left`].
 
+use raftlog_model::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 
 use super::{ExhaustedStorageKind, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftEffect;
-use crate::ids::LogIndex;
 use crate::log::{ControlPayload, RaftEntry, RaftLog, RaftLogState as _};
 
 /// Memory for new entries, by their weight.

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex, RequestId};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftEffect;
-use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId};
 use crate::message::{AppendEntriesResponse, NO_ROUND, RaftMessageBody, ReadIndexResponse};
 
 /// The source of a ReadIndex request: this member or a follower.

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::mem;
 use std::sync::Arc;
 
+use raftlog_model::ids::{LogIndex, MemberId, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
@@ -12,7 +13,6 @@ use super::{Raft, RoleState, message_to};
 use crate::application::{RaftApplication, RaftEffectOf};
 use crate::config::RaftConfig;
 use crate::effect::RaftEffect;
-use crate::ids::{LogIndex, MemberId, Term};
 use crate::log::{LastCompactedEntryInfo, RaftEntry, RaftLog};
 use crate::message::{
     ANY_SNAPSHOT, AppendEntries, AppendEntriesResponse, LogConflict, NO_ROUND, RaftMessageBody,

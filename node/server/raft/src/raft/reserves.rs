@@ -4,11 +4,11 @@
 //! of entries beyond those that it has acknowledged, and then the writes of many elections. Invariant: a leader accepts a proposal only
 //! while the entries that a quorum of such members has not acknowledged weigh less than the smallest reserve of a voter.
 
+use raftlog_model::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 
 use super::ProposalCapacity;
 use super::leader::ReadOnlyLeaderState;
-use crate::ids::LogIndex;
 use crate::log::{RaftEntry, RaftLogState};
 use crate::message::NO_ROUND;
 

@@ -2,13 +2,13 @@
 //! continues from a snapshot. The runtime transfers the data, apart from the heartbeats; this module decides which follower
 //! needs a snapshot and how that changes its log.
 
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
 use super::{Raft, RoleState, TERM_MAX};
 use crate::application::RaftApplication;
 use crate::durability::PersistTicket;
-use crate::ids::{LogIndex, OperationIndex, Term};
 use crate::log::{LastCompactedEntryInfo, RaftLogState};
 use crate::message::LogPosition;
 

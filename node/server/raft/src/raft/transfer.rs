@@ -4,13 +4,13 @@
 //! If the runtime has entries to append first, a leader that decides to transfer leadership only *plans* the transfer, and the runtime
 //! begins it. Transfers because of a disk do not wait for that.
 
+use raftlog_model::ids::{MemberId, NodeNumber, RequestId, Term};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::{ElectionCause, LeadershipTransferRejection, RaftEffect, RaftNotice};
-use crate::ids::{MemberId, NodeNumber, RequestId, Term};
 use crate::message::RaftMessageBody;
 
 const RESIGNED: &str = "it is no voter any more";

@@ -6,6 +6,7 @@
 //! Clients wait for results of the leader's replicator. So a leader whose replicator does not execute transfers leadership to a member
 //! whose replicator does. If all fail, for example at the same operation, the leader stays.
 
+use raftlog_model::ids::MemberId;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
@@ -14,7 +15,6 @@ use super::leader::ReadOnlyLeaderState;
 use super::{FollowerProgress, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftNotice;
-use crate::ids::MemberId;
 use crate::log::RaftLogState;
 use crate::message::NO_SNAPSHOT_HELPS;
 

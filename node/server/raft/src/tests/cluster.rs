@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, RequestId};
+use raftlog_model::member::RaftMember;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::effect::{LeadershipTransferRejection, MembershipSummary, RaftNotice};
-use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId};
 use raftlog_raft::log::RaftEntry as _;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
-use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::{RaftConfig, RaftRole, SnapshotInstallOutcome};
 use raftlog_time::MonotonicTime;

@@ -139,7 +139,7 @@ fn corrupt_member_that_becomes_leader_stops() {
     cluster.run(SECOND);
     assert_eq!(
         cluster.stopped(),
-        [],
+        [0; 0],
         "two of three members with different hashes are no quorum"
     );
     cluster.isolated.clear();
@@ -176,7 +176,7 @@ fn no_member_stops_without_a_quorum_of_equal_hashes() {
     let other = cluster.followers(leader)[0];
     cluster.alter_log(other, 3);
     cluster.run(30 * SECOND);
-    assert_eq!(cluster.stopped(), []);
+    assert_eq!(cluster.stopped(), [0; 0]);
     assert!(cluster.members.values().any(|raft| raft.rejection().is_some()));
 }
 
@@ -270,5 +270,5 @@ fn hashes_are_requested_once_per_heartbeat_interval() {
         .count();
     assert_eq!(asked, 2, "one request to each other member");
     cluster.deliver();
-    assert_eq!(cluster.stopped(), []);
+    assert_eq!(cluster.stopped(), [0; 0]);
 }

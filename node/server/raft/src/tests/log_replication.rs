@@ -1,7 +1,8 @@
 //! Log replication (Raft 5.3).
 
+use raftlog_model::ids::OperationIndex;
+
 use super::*;
-use crate::ids::OperationIndex;
 
 #[test]
 fn s5_3_entry_on_a_majority_of_disks_is_committed_everywhere_at_once() {

@@ -23,14 +23,14 @@ mod watchdog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use raftlog_model::feature::{FeatureLevel, FeatureLevelRange};
+use raftlog_model::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use crate::durability::{HardState, PersistTicket};
 use crate::effect::{ElectionCause, LeadershipTransferRejection, RaftNotice};
-use crate::feature::{FeatureLevel, FeatureLevelRange};
-use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use crate::log::RaftEntry as _;
 use crate::membership::MembershipConfig;
 use crate::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};

@@ -1,7 +1,8 @@
 //! When a leader raises the feature level: at once in a new cluster and below the levels that serve, and otherwise on command.
 
+use raftlog_model::feature::FeatureLevelBlocker;
+
 use super::*;
-use crate::feature::FeatureLevelBlocker;
 
 const MINUTE: Duration = Duration::from_mins(1);
 const FIRST: FeatureLevel = FeatureLevel::FIRST;

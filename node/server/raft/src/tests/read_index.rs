@@ -1,7 +1,8 @@
 //! Linearizable reads by ReadIndex (thesis 6.4).
 
+use raftlog_model::ids::OperationIndex;
+
 use super::*;
-use crate::ids::OperationIndex;
 
 #[test]
 fn t6_4_reads_through_any_member_see_acknowledged_operations() {

@@ -1,10 +1,10 @@
 //! Snapshots from a leader (Raft 7).
 
 use proptest::prelude::*;
+use raftlog_model::ids::OperationIndex;
 
 use super::*;
 use crate::SnapshotInstallOutcome;
-use crate::ids::OperationIndex;
 
 impl RaftTestCluster {
     fn needs_snapshot(&self, leader: u64) -> Vec<u64> {
@@ -129,7 +129,7 @@ fn s7_follower_continues_after_the_snapshot() {
         (log.last(), log.replicated_state()),
         (leaders.last(), leaders.replicated_state())
     );
-    assert_eq!(cluster.needs_snapshot(leader), []);
+    assert_eq!(cluster.needs_snapshot(leader), [0; 0]);
     cluster.submit(leader, 7);
     assert_eq!(
         cluster.members[&lagging].commit(),
@@ -159,7 +159,7 @@ fn s7_follower_that_still_lags_is_sent_a_newer_snapshot() {
         cluster.install(lagging, later),
         Some(SnapshotInstallOutcome::LogReplaced)
     );
-    assert_eq!(cluster.needs_snapshot(leader), []);
+    assert_eq!(cluster.needs_snapshot(leader), [0; 0]);
 }
 
 #[test]

@@ -3,11 +3,11 @@
 
 use std::collections::VecDeque;
 
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
-use crate::feature::FeatureLevel;
-use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
 use crate::log::{self, ControlPayload, LastCompactedEntryInfo};
 use crate::membership::{LeaderInfo, MembershipConfig};
 use crate::message::LogPosition;

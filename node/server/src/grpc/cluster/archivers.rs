@@ -1,4 +1,4 @@
-//! Notes the callers of `ExportConsumers`, and rejects an [archiver](raftlog_application::archiver) that lacks the cluster's level.
+//! Notes the callers of `ExportConsumers`, and rejects an [archiver](raftlog_model::archiver) that lacks the cluster's level.
 
 use raftlog_access::CallerIdentity;
 use raftlog_core::NodeInput;

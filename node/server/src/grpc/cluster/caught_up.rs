@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::CompletedSnapshot;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::history_requests::{FilteredLogReadRequest, SubjectFilteredLogRange};
 use tokio::time::{Instant, timeout_at};
 

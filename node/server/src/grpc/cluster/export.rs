@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use raftlog_application::table::{KvTableCursor, ReplicatedKvTableDelta};
 use raftlog_core::{CommittedConsumerTable, TakeSnapshotError};
+use raftlog_model::table::{KvTableCursor, ReplicatedKvTableDelta};
 use raftlog_proto::v1;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
@@ -120,8 +120,8 @@ fn page(
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, TableGroup};
-    use raftlog_raft::ids::{ClusterId, OperationIndex};
+    use raftlog_model::ids::{ClusterId, OperationIndex};
+    use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, TableGroup};
 
     use super::*;
 

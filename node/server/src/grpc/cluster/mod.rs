@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{AccessGuard, Permission};
+use raftlog_core::{CompletedSnapshot, LeaderInfo, NodeInput, NodeOutput, NodeRole};
+use raftlog_model::ids::{ClusterId, MemberId};
 use raftlog_proto::v1::{self, cluster_client::ClusterClient, cluster_server::Cluster};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::{ClusterId, MemberId};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -34,7 +35,6 @@ use crate::replicator::hashes::OptionalReplicatorClient;
 use crate::replicator::member_history::HistoryRequestRouter;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::wire;
-use raftlog_core::{CompletedSnapshot, LeaderInfo, NodeInput, NodeOutput, NodeRole};
 
 /// Maximum time for a snapshot, and the default if the caller sets no deadline.
 const SNAPSHOT_WITHIN_MAX: Duration = Duration::from_hours(1);

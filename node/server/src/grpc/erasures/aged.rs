@@ -1,8 +1,8 @@
 //! The range of an erasure by time leaves out imports, which have the time of their import, and settings that are not due, even if they
 //! were cancelled or replaced. So the leader searches for both, and erases them by index. If it fails meanwhile, a repeat finds the rest.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{ErasureSelection, time_limit};
 use raftlog_replicate_log::history_requests::{AgedOperationKind, AgedOperationsRequest};
 use tonic::Status;

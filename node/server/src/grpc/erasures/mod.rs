@@ -10,13 +10,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
 use raftlog_access::{CallerIdentity, Permission, audit_erasure};
-use raftlog_application::entry::SubmissionOperations;
-use raftlog_application::restored::is_after_erasure;
 use raftlog_core::LeaderInfo;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::lineage::is_after_erasure;
+use raftlog_model::member::RaftMember;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::erasure::{ErasureSelection, check_slips, time_limit};
 use raftlog_replicate_log::history_requests::{ErasureProgressRequest, ErasureRangeRequest};
 use tokio::sync::Semaphore;

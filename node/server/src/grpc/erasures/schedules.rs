@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::history_requests::LateFiringsRequest;
 use tonic::Status;

@@ -15,12 +15,12 @@ mod single;
 pub(crate) mod stream;
 
 use raftlog_access::{Permission, PrefixAccessLimits};
-use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::{LeaderInfo, Proposal};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::AppendRequest;
 use raftlog_proto::v1::operations_client::OperationsClient;
-use raftlog_raft::ids::OperationIndex;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 

@@ -19,8 +19,8 @@ use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process::{self, FinishedProcess, TestProcess};
 use processes::s3::TestS3Server;
 use processes::volume::TestVolume;
-use raftlog_application::entry::running_hash;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use rustix::process::Signal;
 use serde_json::Value;
 

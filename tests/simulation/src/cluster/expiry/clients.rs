@@ -1,9 +1,9 @@
 //! The workers and the owner of the consumers in a run with expiry.
 
 use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerOrder, LeaseAction};
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_time::UnixMicros;
 use rand::RngExt as _;
 

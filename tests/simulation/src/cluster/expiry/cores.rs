@@ -8,8 +8,8 @@ use raftlog_consumers::{
     ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest,
     ConsumerReadResult, ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult,
 };
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_proto::v1;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryRecord;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 use raftlog_time::UnixMicros;

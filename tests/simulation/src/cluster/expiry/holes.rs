@@ -1,7 +1,7 @@
 //! A member makes holes only of operations that it has executed, and beside a state machine only of those that a snapshot covers. Holes
 //! that it has copied may lie anywhere.
 
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 
 use crate::cluster::SimCluster;

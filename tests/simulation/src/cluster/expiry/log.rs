@@ -6,8 +6,8 @@ use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ExpiryQuery, ExpiryQueryResult,
     KeptOperationSpan, SubjectSelection, TimedOperationIndex,
 };
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
 use raftlog_replicate_log::schedule::{SCHEDULE_PREFIX, ScheduleRecord};

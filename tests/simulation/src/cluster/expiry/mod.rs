@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_core::{ExpiryPolicy, NodeInput, ReplicatorStreamEvent};
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRules};
 use rand::RngExt as _;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::EncodedSubjectAndHeaders;
-use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::Proposal;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_model::attributes::EncodedSubjectAndHeaders;
+use raftlog_model::ids::NodeNumber;
+use raftlog_model::submission::SubmissionOperations;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::schedule::{ScheduleSubject, ScheduleTime, ScheduleUse, stored_operation};
 use rand::RngExt as _;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use raftlog_consumers::schedules::{
     ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
 };
+use raftlog_model::ids::NodeNumber;
 use raftlog_proto::v1::ScheduleWalkObstacle;
-use raftlog_raft::ids::NodeNumber;
 use raftlog_replicate_log::schedule::ScheduleKey;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
 

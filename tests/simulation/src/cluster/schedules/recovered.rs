@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail};
 use raftlog_consumers::schedules::ScheduleEffect;
 use raftlog_core::{NodeInput, ReplicatorStreamEvent};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_replicate_log::{FromReplicator, LogOperation};
 
@@ -80,7 +80,7 @@ impl SimRecoveredMember {
         for index in first.through(log.last().index) {
             LogOperation::extend_from(
                 &mut operations,
-                log.entry(index).expect("a new entry is in memory"),
+                &log.entry(index).expect("a new entry is in memory").operations(),
             );
         }
         Some(operations)

@@ -1,8 +1,8 @@
 //! An event of the input, and the steps by which the formats of other stores fill it.
 
 use anyhow::{Context as _, Result, ensure};
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, check_subject};
 use raftlog_http_api::UserTimestamp;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, check_subject};
 
 use super::{
     kurrentdb::KurrentStreamDeletion,

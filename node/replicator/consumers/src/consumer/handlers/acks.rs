@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{AcknowledgeResponse, Acknowledgement, LeaseAction};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use itertools::Itertools as _;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::schedule::owning_subject;
 use raftlog_time::MonotonicTime;

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::TableGroup;
+use raftlog_model::codec::LogDecodeError;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::TableGroup;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::ConsumerContext;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::api::{ConsumerCallId, ConsumerRejection, require};

@@ -1,8 +1,8 @@
 //! A **scan** reads the matches after the position.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::ConsumerContext;

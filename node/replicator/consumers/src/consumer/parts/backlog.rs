@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::queue::{ActiveDeliveryQueueState, CachedOperation, OpenQueue};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use raftlog_application::table::{CHANGES_BYTES_MAX, KvTableGroupChange};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{CHANGES_BYTES_MAX, KvTableGroupChange};
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::backlog::DeliveryBacklog;

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerFilter};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::backlog::DeliveryBacklog;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerStall, QueueState};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::ConsumerContext;

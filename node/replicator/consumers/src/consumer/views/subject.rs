@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{QueueState, SubjectProgress, SubjectState};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::status::{next_attempt_time, state_of};

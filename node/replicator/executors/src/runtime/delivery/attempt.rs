@@ -6,7 +6,7 @@ use raftlog_delivery::{
     DeliveryAttemptOutcomes, DeliveryCall, DeliveryCaller, DeliveryEndpoint, DeliveryFailure,
     DeliveryHeaders, DeliveryMetadata,
 };
-use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
+use raftlog_model::ids::{ClusterId, NodeNumber, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_trace::TraceContext;
 use tokio::time::Instant;

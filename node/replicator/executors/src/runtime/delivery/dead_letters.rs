@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raftlog_application::attributes::OperationAttributes;
+use raftlog_model::attributes::OperationAttributes;
 use raftlog_replicate_log::LogOperation;
 use serde::Serialize;
 
@@ -180,8 +180,8 @@ fn whole_lines(file: &mut File, before: Option<u64>) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+    use raftlog_model::ids::{OperationIndex, Term};
     use raftlog_time::UnixMicros;
     use serde_json::Value;
     use tempfile::TempDir;

@@ -1,6 +1,6 @@
 //! The channels between the [`ExecutorRuntime`](crate::ExecutorRuntime) and the task of the executors `http` and `exec`.
 
-use raftlog_raft::ids::Term;
+use raftlog_model::ids::Term;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use raftlog_application::attributes::OperationAttributes;
 use raftlog_delivery::{BATCH_BYTES_MAX, DeliveryAttemptOutcomes, DeliveryEndpoint};
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, QueryRejectionKind};
 use raftlog_time::MonotonicTime;
 use tokio::sync::mpsc;
@@ -35,7 +35,6 @@ use crate::scheduler::{
     OnFailure, OperationDeliveryFailure,
 };
 use attempt::ExecutionAttempt;
-
 use dead_letters::DeadLetterFiles;
 pub use dead_letters::has_dead_letters;
 use link::DeliveryExecutorChannels;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::{NodeNumber, Term};
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
-use raftlog_raft::ids::{NodeNumber, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};

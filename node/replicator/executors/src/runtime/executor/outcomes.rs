@@ -1,9 +1,9 @@
 //! Reports the outcomes of operations to nodes: in the results that clients wait for, and in the status of the executor.
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{
     ExecutionOutcome, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, ParkingStatus,
 };
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{NotExecutedReason, OperationResult};
 
 use super::{ExecutionCoreAccess, ExecutorRuntime};

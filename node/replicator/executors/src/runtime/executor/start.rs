@@ -5,9 +5,9 @@ use std::path::Path;
 
 use prometheus_client::registry::Registry;
 use raftlog_delivery::{HttpDeliveryEndpoint, PerOperationSubprocessEndpoint, StreamingSubprocessEndpoint};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::QUERIES_MAX;
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLogger, SuppressedLogLineMetrics};
 use tokio::runtime::Handle;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use bytes::Bytes;
+use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{
@@ -12,7 +13,6 @@ use raftlog_proto::v1::{
     ApplyResults, ExecutorFailure, ExecutorFailureKind, StateMachineQueryRequest, apply_request,
     apply_response,
 };
-use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     ExecutorQueryRejection, LogOperation, QueryRejectionKind, StateMachineOutputBatch,
 };
@@ -590,7 +590,7 @@ fn rejected(status: &Status) -> ExecutorQueryRejection {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::Term;
+    use raftlog_model::ids::Term;
 
     use super::*;
 

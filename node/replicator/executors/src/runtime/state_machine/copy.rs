@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::StateMachineSnapshotRequest;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
-use raftlog_raft::ids::OperationIndex;
 use tokio::fs::File as AsyncFile;
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::oneshot;

@@ -14,11 +14,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_process::systemd::with_hidden_socket_hint;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
-use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::QueryRejectionKind;
 use raftlog_text::root_cause;
 use raftlog_time::{ExponentialBackoff, UnixMicros, jitter};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::StateMachineOutputsRequest;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, StateMachineOutputBatch};
 use tokio::time::timeout;
 use tonic::transport::Channel;

@@ -5,9 +5,9 @@ use std::pin::pin;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use raftlog_model::ids::ClusterId;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{RestoreHeader, RestoreProgress, RestoreRequest, restore_request};
-use raftlog_raft::ids::ClusterId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX};
-use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::{

@@ -1,7 +1,7 @@
 //! A chunk that cannot be read. It counts as healthy again once its file is restored.
 
 use raftlog_chunk::{ChunkCorruption, ChunkHeader};
-use raftlog_raft::ids::MemberId;
+use raftlog_model::ids::MemberId;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{DataFileName, DiskError, DiskErrorKind};
 use thiserror::Error;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use raftlog_chunk::ChunkHeader;
-use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
+use raftlog_model::ids::{ClusterId, MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use raftlog_chunk::REWRITTEN_BYTES_MAX;
-use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError};

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use raftlog_chunk::{ChunkBlock, ChunkBlockIndexPage, ChunkCorruption, ChunkHeader, HEADER_BYTES_MAX};
-use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 
 use super::damaged::{ChunkFileError, check_head};

@@ -2,7 +2,7 @@
 //! end of the newest chunk, and each chunk for the end of its predecessor.
 
 use raftlog_chunk::ChunkHeader;
-use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 
 use super::catalog::{ChunkCatalog, StoredChunk};

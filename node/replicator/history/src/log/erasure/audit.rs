@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_model::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_storage::{DataFileName, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};

@@ -14,8 +14,8 @@ mod pending;
 mod replacing;
 pub(crate) mod search;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ErasureProgress;
 use raftlog_replicate_log::erasure::PENDING_MAX;
 

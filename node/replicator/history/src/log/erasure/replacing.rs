@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
 
 use super::{LogErasurePhase, LogErasureState};

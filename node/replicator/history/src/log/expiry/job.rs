@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_chunk::ChunkCorruption;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 
 /// The task of the pass for one chunk.

@@ -15,8 +15,8 @@ mod retirement;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::{ExpiryCutoffs, ExpiryRecord};
 use raftlog_time::UnixMicros;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::encoding::encode_varint;
 use raftlog_chunk::record::{get_bytes, get_number, put_bytes};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_storage::STATE_BYTES_MAX;
 

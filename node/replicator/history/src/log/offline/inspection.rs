@@ -1,6 +1,6 @@
 //! Reads the directory of a replicator without changing it.
 
-use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_model::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::identity::DataDirectoryIdentity;

@@ -6,8 +6,8 @@ mod shared;
 use std::sync::Arc;
 
 use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption};
+use raftlog_model::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_planted::plant;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition};

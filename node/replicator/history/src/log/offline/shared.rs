@@ -7,7 +7,7 @@
 //! up to the fork.
 
 use raftlog_chunk::ChunkBuilder;
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::identity::DataDirectoryIdentity;

@@ -25,7 +25,7 @@ mod writer;
 use std::io;
 
 use bytes::{Buf as _, BufMut as _};
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

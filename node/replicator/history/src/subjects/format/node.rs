@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use prost::encoding::{decode_varint, encode_varint};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::times::BTreeLeafTimestamps;

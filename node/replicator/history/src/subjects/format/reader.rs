@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::io;
 use std::ops::ControlFlow;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::bloom::BloomProbe;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::bloom::{self, BLOCK_BYTES, BloomProbe};

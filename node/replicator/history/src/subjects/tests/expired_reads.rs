@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ReadResponse;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

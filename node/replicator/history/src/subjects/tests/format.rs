@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::io;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::hole::push_joining_holes;
 use raftlog_replicate_log::{LogOperation, OperationPosition};

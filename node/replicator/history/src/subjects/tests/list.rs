@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::{SUBJECTS_PAGE_BYTES_MAX, v1};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 use raftlog_replicate_log::schedule::{ScheduleRecord, ScheduleSetting, ScheduleTime};
 use raftlog_time::UnixMicros;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{LoggedOperation, ReadResponse};
-use raftlog_raft::ids::OperationIndex;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 

@@ -9,8 +9,8 @@ mod list;
 mod loads;
 mod reader;
 
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 use rand::RngExt as _;

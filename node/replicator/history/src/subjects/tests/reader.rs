@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_application::consensus::ReplicaLog;
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::RaftMember;
+use raftlog_model::ids::{MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 

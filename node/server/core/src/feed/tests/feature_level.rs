@@ -2,8 +2,8 @@
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::Payload;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::version::VersionMismatch;
 
 use super::{cluster, empty_position, log, operation_at, other_operation, position, push, started, view};

@@ -1,10 +1,11 @@
 //! Operations and commit indexes that are sent to a replicator.
 
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
+use raftlog_replicate_log::PackedOperations;
+
 use super::{connected, empty_position, log, operation, push, started, view};
 use crate::api::{ReplicatorProgress, ToReplicator};
 use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_replicate_log::PackedOperations;
 
 #[test]
 fn commit_index_covers_only_operations_on_the_nodes_disk() {

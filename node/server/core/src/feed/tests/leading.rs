@@ -1,6 +1,6 @@
 //! Replicators that execute only while their node leads.
 
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_model::ids::{OperationIndex, Term};
 
 use super::{empty_position, log, operation_at, position, started, view};
 use crate::api::{ReplicatorPosition, ReplicatorProgress, ToReplicator};

@@ -4,17 +4,17 @@ mod copying;
 mod feature_level;
 mod feeding;
 mod leading;
+mod packing;
 mod start;
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::{Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-
-use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_replicate_log::RetentionCap;
 
+use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
 use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
+use raftlog_model::ids::{LogIndex, MemberId, OperationIndex};
 
 use super::{
     cluster, connected, empty_position, log, operation, operation_at, other_operation, position, push,

@@ -2,7 +2,7 @@
 
 use raftlog_application::RaftReplica;
 use raftlog_application::consensus::ReplicaLog;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 
 use crate::api::OperationPosition;
 use crate::log_size::LogSizeEstimator;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::ids::LogIndex;
+use raftlog_model::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
 
 use super::SnapshotBuilderContext;
@@ -92,7 +92,7 @@ impl RecentReplicatedStates {
 #[cfg(test)]
 mod tests {
     use raftlog_application::entry::{Payload, PlainOperation};
-    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_model::ids::{OperationIndex, Term};
 
     use super::*;
     use crate::log_size::LogSizeEstimator;

@@ -19,9 +19,9 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_application::keys::IdempotencyKeyTable;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedKvTable;
+use raftlog_model::ids::{LogIndex, OperationIndex, RequestId};
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_planted::plant;
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{
     SnapshotChecksum, SnapshotLengthMode, SnapshotStore, StoredSnapshotManifest,

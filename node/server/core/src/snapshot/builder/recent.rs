@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedKvTable;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
+use raftlog_model::table::ReplicatedKvTable;
 use raftlog_time::UnixMicros;
 
 /// A replicator's log may begin after a snapshot that its node has replaced since, so more times are remembered than snapshots are kept.

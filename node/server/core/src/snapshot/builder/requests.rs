@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
+use raftlog_model::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{CompletedSnapshot, TakeSnapshotError};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateEncodeProgress};
-use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_model::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreRejection};
 use raftlog_time::MonotonicTime;

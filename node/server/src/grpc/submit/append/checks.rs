@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_access::CallerIdentity;
-use raftlog_application::attributes::{EncodedSubjectAndHeaders, check_subject};
-use raftlog_application::entry::{
-    ClientSessionSequence, InvalidSubmissionOperations, OPERATIONS_MAX, SubmissionOperations,
-};
 use raftlog_application::proposal::CONDITIONS_MAX;
 use raftlog_core::{AppendCondition, Proposal};
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, check_subject};
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::submission::{
+    ClientSessionSequence, InvalidSubmissionOperations, OPERATIONS_MAX, SubmissionOperations,
+};
 use raftlog_process::clock;
 use raftlog_proto::{APPEND_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SUBMISSIONS_MAX, v1};
-use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::schedule::{
     CheckedScheduleOperation, InvalidSchedule, SCHEDULE_PREFIX, ScheduleTime, ScheduleUse,
 };

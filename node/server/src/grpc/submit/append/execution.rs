@@ -1,8 +1,8 @@
 //! `WAIT_FOR_EXECUTED`: adds the results of the operations to the outcomes of committed submissions.
 
 use bytes::Bytes;
+use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1;
-use raftlog_raft::ids::OperationIndex;
 use tokio::sync::oneshot::Receiver;
 use tonic::Status;
 

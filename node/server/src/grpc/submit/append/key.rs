@@ -1,9 +1,7 @@
 //! The hashes that stand for idempotency keys. Logs and snapshots store them, so the formulas must not change.
 
 use raftlog_access::CallerIdentity;
-use raftlog_application::entry::SubmissionOperations;
-use raftlog_application::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
-
+use raftlog_model::submission::{IdempotencyDigest, IdempotencyKeyFingerprint, SubmissionOperations};
 use ring::digest::{Context, SHA256};
 
 /// The scope of a client's keys: the text that stands for it as the owner of sessions, which covers all its names.
@@ -45,7 +43,7 @@ fn digest(parts: &[&[u8]]) -> IdempotencyDigest {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftlog_application::attributes::EncodedSubjectAndHeaders;
+    use raftlog_model::attributes::EncodedSubjectAndHeaders;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use raftlog_core::{CommittedProposal, ProposalRejection};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_proto::v1::IndexRun;
-use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::handle::{AppendStreamResults, ProposalResults};
 
@@ -129,7 +129,7 @@ fn extend(runs: &mut Vec<IndexRun>, index: u64) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::LogIndex;
+    use raftlog_model::ids::LogIndex;
     use raftlog_time::UnixMicros;
 
     use super::*;

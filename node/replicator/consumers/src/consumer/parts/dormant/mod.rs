@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 use itertools::Itertools as _;
+use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 use slab::Slab;
 

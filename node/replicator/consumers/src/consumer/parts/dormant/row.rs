@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, QueueDepth, truncated};

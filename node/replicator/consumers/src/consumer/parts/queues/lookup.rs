@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use itertools::Itertools as _;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_model::ids::OperationIndex;
 
 use super::ActiveDeliveryQueueTable;
 use crate::consumer::parts::dormant::{DormantQueue, DormantQueueClass};

@@ -1,0 +1,48 @@
+//! The leader's view of schedules. Their operations are ordinary submissions, so followers need no rule. The crate
+//! `raftlog-replicate-log` has their format.
+
+use raftlog_time::UnixMicros;
+
+use crate::attributes::SubmitterIdentity;
+use crate::submission::SubmissionOperations;
+
+/// The subjects of all schedules begin with this.
+pub const SCHEDULE_PREFIX: &[u8] = b"$schedule/";
+
+/// The use that a proposal makes of schedules. A later variant needs all that an earlier variant needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum ScheduleUse {
+    /// It has no operation of a schedule.
+    #[default]
+    None,
+    /// It only cancels.
+    Cancels,
+    /// It sets a schedule, which a cap on a voter rules out.
+    Sets,
+}
+
+/// The submission that ends a due schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScheduleFiring {
+    /// The submission must not get an earlier time.
+    pub due_time: UnixMicros,
+    /// The client that has set the schedule.
+    pub submitter: SubmitterIdentity,
+    /// A marker with the subject of the schedule, and then the future operation, unless that cannot be appended.
+    pub operations: SubmissionOperations,
+}
+
+/// The leader's decision about a [`ScheduleFiring`]. The schedule may still be pending unless it is `Appended` or `Superseded`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScheduleFiringOutcome {
+    /// The submission is in the leader's log.
+    Appended,
+    /// The schedule has a later operation in the leader's log.
+    Superseded,
+    /// The log time is before the due time.
+    Early,
+    /// The setting has to be read again: an erasure has followed, or the leader no longer knows all subjects that have.
+    Outdated,
+    /// This member does not lead, has paused, or lacks space.
+    Blocked,
+}
