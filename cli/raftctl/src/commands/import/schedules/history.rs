@@ -33,15 +33,12 @@ enum LoggedScheduleState {
         set_micros: u64,
         is_copy: bool,
     },
-    Erased {
-        time_micros: u64,
-    },
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ImportScheduleHistory {
     state: LoggedScheduleState,
-    /// The time of the latest setting, or of a cancellation that cannot be an import's.
+    /// The time of the latest setting or tombstone, or of a cancellation that cannot be an import's.
     decided_micros: u64,
     /// When the earliest copy that has fired was set.
     fired_copy_micros: Option<u64>,
@@ -62,7 +59,6 @@ impl ImportScheduleHistory {
         }
         let before = std::mem::take(&mut self.state);
         match (ScheduleRecord::decode(&logged.data), before) {
-            (None, _) => self.state = LoggedScheduleState::Erased { time_micros },
             (Some(ScheduleRecord::Setting(setting)), _) => {
                 let original = first_set_micros(&setting);
                 let set_micros = original.unwrap_or(time_micros);
@@ -76,7 +72,7 @@ impl ImportScheduleHistory {
                 self.has_same_firing |= time_micros == wanted.fired_micros;
                 self.fired_copy_micros = self.fired_copy_micros.or(is_copy.then_some(set_micros));
             }
-            (Some(ScheduleRecord::Cancelled), LoggedScheduleState::NotPending) => {
+            (None, _) | (Some(ScheduleRecord::Cancelled), LoggedScheduleState::NotPending) => {
                 self.decided_micros = self.decided_micros.max(time_micros);
             }
             (Some(_), _) => {}
@@ -91,9 +87,6 @@ impl ImportScheduleHistory {
     ) -> ImportScheduleStep {
         match (&wanted.setting, self.state) {
             (Some(_), _) if wanted.time_micros <= self.decided_micros => ImportScheduleStep::AlreadySet,
-            (Some(_), LoggedScheduleState::Erased { time_micros }) if wanted.time_micros <= time_micros => {
-                ImportScheduleStep::AlreadySet
-            }
             (
                 _,
                 LoggedScheduleState::Pending {
@@ -104,7 +97,8 @@ impl ImportScheduleHistory {
                 ImportScheduleStep::Conflict
             }
             (Some(_), _) => ImportScheduleStep::Set,
-            (None, LoggedScheduleState::Pending { set_micros, .. }) if set_micros < wanted.time_micros => {
+            // The tombstone of a setting has the time of that setting.
+            (None, LoggedScheduleState::Pending { set_micros, .. }) if set_micros <= wanted.time_micros => {
                 ImportScheduleStep::Cancel
             }
             (None, _) => ImportScheduleStep::Nothing,
