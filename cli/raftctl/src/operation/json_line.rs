@@ -34,6 +34,7 @@ pub(crate) struct JsonLineOperation {
     pub(crate) erased: bool,
     /// `None` for a dead letter too, as those are not in the order of the log.
     pub(crate) index: Option<u64>,
+    pub(crate) is_dead_letter: bool,
 }
 
 impl JsonLineOperation {
@@ -58,6 +59,8 @@ pub(crate) struct ParsedOperationJsonLine {
     pub(crate) ignored_fields: Vec<String>,
     /// The prefixes of the pending schedules that the export lacks.
     pub(crate) omits_schedules: Vec<String>,
+    /// The index with which the next page begins, if this is a page and not the last.
+    pub(crate) next_index: Option<u64>,
 }
 
 /// The operations in a line, for a state machine: without tombstones, indexes and times.
@@ -87,7 +90,10 @@ pub(crate) fn json_of(line: &[u8]) -> Option<&[u8]> {
 
 impl ParsedOperationJsonLine {
     pub(crate) fn for_import(fields: JsonFields<'_>) -> Result<Self> {
-        let mut content = Self::default();
+        let mut content = Self {
+            next_index: fields.number("next").filter(|_| fields.has("operations")),
+            ..Self::default()
+        };
         content.add(fields, OperationJsonParseMode::Import, 0)?;
         Ok(content)
     }
@@ -138,6 +144,7 @@ fn take_operation(
     let Some(data) = take_data(fields)?.or_else(|| erased.then(Vec::new)) else {
         return check_without_data(fields).map(|()| None);
     };
+    let is_dead_letter = fields.has("attempts");
     Ok(Some(JsonLineOperation {
         data: data.into(),
         subject: fields.take_text("subject")?.unwrap_or_default(),
@@ -147,7 +154,8 @@ fn take_operation(
         submitter: fields.take_text("submitter")?.unwrap_or_default(),
         time: fields.take("time", "null, or a time such as 2026-01-31T12:00:00Z")?,
         erased,
-        index: fields.number("index").filter(|_| !fields.has("attempts")),
+        index: fields.number("index").filter(|_| !is_dead_letter),
+        is_dead_letter,
     }))
 }
 

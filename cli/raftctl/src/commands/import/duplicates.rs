@@ -1,4 +1,5 @@
-//! Finds the events that one input has twice, where the source tells them from equal ones: CloudEvents, and operations with their index. Pure.
+//! Finds the events that one input has twice, where the source tells them from equal ones: by the ID of a CloudEvent, or by an index or a
+//! time that goes back. Pure.
 
 use std::collections::HashMap;
 
@@ -25,6 +26,8 @@ pub(super) struct ImportInputDuplicateChecker {
     cloud_events: HashMap<u64, u64>,
     /// By the hash of the subject.
     last_exported: HashMap<u64, LastExportedOperation>,
+    /// The time of the last event that has no other position, by the hash of the subject.
+    last_times: HashMap<u64, u64>,
 }
 
 impl ImportInputDuplicateChecker {
@@ -33,6 +36,7 @@ impl ImportInputDuplicateChecker {
             allows_reordering: arguments.allow_reordering,
             cloud_events: HashMap::new(),
             last_exported: HashMap::new(),
+            last_times: HashMap::new(),
         }
     }
 
@@ -78,6 +82,27 @@ impl ImportInputDuplicateChecker {
                 "`index` {index} follows {} in the subject {}, so events would be doubled or out of order: import exports that overlap \
                  one after another and the oldest first, or give --allow-reordering",
                 last.index,
+                text::quote(operation.subject.as_bytes())
+            ))
+        );
+        Ok(())
+    }
+
+    /// Fails if the times of a subject go back, as in a file with the newest event first, or in overlapping files that were concatenated.
+    pub(super) fn check_time(&mut self, operation: &ImportOperation) -> Result<()> {
+        let is_checked = !operation.subject.is_empty() && !self.allows_reordering;
+        let Some(time) = operation.ordering_micros.filter(|_| is_checked) else {
+            return Ok(());
+        };
+        if self.last_times.len() >= SUBJECTS_MAX {
+            self.last_times.clear();
+        }
+        let last = self.last_times.insert(operation.fingerprint.subject, time);
+        ensure!(
+            last.is_none_or(|last| last <= time),
+            ImportRefusal(format!(
+                "its `time` is before that of the previous event of {}, so events would be doubled or out of order: give each event once \
+                 and the oldest first, or give --allow-reordering",
                 text::quote(operation.subject.as_bytes())
             ))
         );

@@ -1,10 +1,10 @@
 //! The fingerprint that an original operation, its line in an export, and all its copies share. Pure.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::collections::BTreeMap;
 
+use serde_json::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::operation::json_fields::JsonStringState;
 use crate::operation::original_time::{self, ORIGINAL_TIME};
 
 /// The header of an operation without a time. It tells the copy from an equal operation of another writer, as the time does otherwise.
@@ -39,13 +39,13 @@ impl ImportFingerprint {
         data: &[u8],
         time_micros: u64,
     ) -> Self {
-        let mut content = xxh3_64(&without_spacing(data));
+        let mut content = hash_content(data, 0);
         for (name, value) in headers
             .iter()
             .filter(|(name, _)| !NOT_CONTENT.contains(&name.as_str()))
         {
             content = xxh3_64_with_seed(name.as_bytes(), content);
-            content = xxh3_64_with_seed(&without_spacing(value.as_bytes()), content);
+            content = hash_content(value.as_bytes(), content);
         }
         let id = |text: &String| xxh3_64(text.as_bytes()) | FIRST_ID_ORIGIN;
         let origin = headers
@@ -88,17 +88,38 @@ impl ImportFingerprint {
     }
 }
 
-/// A tool that cuts a part out of an export, such as jq, changes the spaces in JSON.
-fn without_spacing(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let mut bytes = Cow::Borrowed(bytes);
-    if matches!(*bytes, [b'{', .., b'}'] | [b'[', .., b']']) && bytes.contains(&b' ') {
-        let mut quoting = JsonStringState::Outside;
-        bytes.to_mut().retain(|byte| {
-            quoting = quoting.after(char::from(*byte));
-            quoting != JsonStringState::Outside || !byte.is_ascii_whitespace()
-        });
+/// A tool that cuts a part out of an export, such as jq, may write the same JSON with other spaces, escapes, numbers or order of keys.
+fn hash_content(bytes: &[u8], seed: u64) -> u64 {
+    let may_be_json = matches!(bytes, [b'{', .., b'}'] | [b'[', .., b']']);
+    match may_be_json.then(|| serde_json::from_slice::<Value>(bytes)) {
+        Some(Ok(value)) => hash_json(&value, seed),
+        Some(Err(_)) | None => xxh3_64_with_seed(bytes, seed),
     }
-    bytes
+}
+
+fn hash_json(value: &Value, seed: u64) -> u64 {
+    let tagged = |tag: u8, bytes: &[u8]| xxh3_64_with_seed(bytes, xxh3_64_with_seed(&[tag], seed));
+    match value {
+        Value::Null => tagged(b'0', &[]),
+        Value::Bool(flag) => tagged(b'b', &[u8::from(*flag)]),
+        Value::Number(number) => {
+            // A float is displayed without a fraction if it has none.
+            let float = number.as_f64().filter(|_| number.is_f64());
+            let text = float.map_or_else(|| number.to_string(), |float| float.to_string());
+            tagged(b'n', text.as_bytes())
+        }
+        Value::String(text) => tagged(b's', text.as_bytes()),
+        Value::Array(items) => {
+            let start = tagged(b'[', &items.len().to_le_bytes());
+            items.iter().fold(start, |hash, item| hash_json(item, hash))
+        }
+        Value::Object(members) => {
+            let hashes = members
+                .iter()
+                .map(|(key, member)| hash_json(member, xxh3_64(key.as_bytes())));
+            tagged(b'{', &hashes.fold(0, u64::wrapping_add).to_le_bytes())
+        }
+    }
 }
 
 #[cfg(test)]
@@ -106,10 +127,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_spaces_between_the_tokens_of_json_do_not_count() {
+    fn json_counts_by_its_value_and_other_data_by_their_bytes() {
         let of = |data: &str| ImportFingerprint::new("s", &BTreeMap::new(), data.as_bytes(), 1);
-        assert_eq!(of(r#"{"a": [1, 2]}"#), of(r#"{"a":[1,2]}"#));
-        assert_ne!(of(r#"["a b"]"#), of(r#"["ab"]"#));
-        assert_ne!(of("a b"), of("ab"));
+        for (one, same) in [
+            (r#"{"a": [1, 2]}"#, r#"{"a":[1,2]}"#),
+            (r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#),
+            (r#"["Müller/"]"#, r#"["M\u00fcller\/"]"#),
+            ("[1.0,1e3,0.50]", "[1,1000,0.5]"),
+        ] {
+            assert_eq!(of(one), of(same), "{one}");
+        }
+        for (one, other) in [
+            (r#"["a b"]"#, r#"["ab"]"#),
+            (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#),
+            ("[1,2]", "[2,1]"),
+            ("[[1],2]", "[[1,2]]"),
+            ("[1]", r#"["1"]"#),
+            ("[9007199254740993]", "[9007199254740992]"),
+            ("a b", "ab"),
+            ("{a b}", "{ab}"),
+        ] {
+            assert_ne!(of(one), of(other), "{one}");
+        }
     }
 }

@@ -79,6 +79,8 @@ pub(super) struct ImportOperation {
     pub(super) cloud_event_id: Option<u64>,
     /// Its index in the log that it was exported from.
     pub(super) source_index: Option<u64>,
+    /// The time in the line, if [nothing else](ImportSourceEvent::is_ordered_by_time) shows its place in its subject.
+    pub(super) ordering_micros: Option<u64>,
     pub(super) stream_start: Option<ImportStreamStart>,
     /// The operation of the log that stands for it.
     pub(super) found: Option<ImportDedupCandidate>,
@@ -94,6 +96,7 @@ pub(super) struct ImportSequencer {
 impl ImportSequencer {
     pub(super) fn add(&mut self, line: u64, event: ImportSourceEvent) -> anyhow::Result<ImportOperation> {
         let number = event.number().filter(|_| !event.has_id);
+        let is_ordered_by_time = event.is_ordered_by_time();
         let printed = event.printed;
         let time = printed.time.as_deref();
         let parse =
@@ -144,6 +147,7 @@ impl ImportSequencer {
             rounding_nanos: 0,
             cloud_event_id: None,
             source_index: printed.index,
+            ordering_micros: time_micros.filter(|_| is_ordered_by_time),
             stream_start: event.stream_start,
             found: None,
         };

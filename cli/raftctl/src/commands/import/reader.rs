@@ -145,6 +145,7 @@ impl ImportOperationSelector<'_> {
             if self.duplicates.is_repeat(&operation)? {
                 part.repeats += 1;
             } else {
+                self.duplicates.check_time(&operation)?;
                 part.operations.push(operation);
             }
         }

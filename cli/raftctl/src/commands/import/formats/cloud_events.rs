@@ -24,6 +24,7 @@ pub(super) fn read(
         ..ImportSourceEvent::default()
     };
     event.take_time(&mut fields, "time")?;
+    event.printed.is_dead_letter = raftlog_http_api::is_dead_letter(&operation.headers);
     event.printed.subject = operation.subject;
     event.printed.data = operation.data;
     for (name, value) in operation.headers {

@@ -6,7 +6,7 @@ use raftlog_model::attributes::{EncodedSubjectAndHeaders, check_subject};
 
 use super::{
     kurrentdb::KurrentStreamDeletion,
-    order::{ImportStreamPosition, ImportStreamStart, NatsDumpPosition},
+    order::{ImportStorePosition, ImportStreamPosition, ImportStreamStart, NatsDumpPosition},
 };
 use crate::operation::{
     json_fields::{JsonFields, on_one_line, quoted},
@@ -26,6 +26,7 @@ pub(crate) struct ImportSourceEvent {
     pub(crate) has_id: bool,
     pub(crate) is_cloud_event: bool,
     pub(super) position: Option<ImportStreamPosition>,
+    pub(super) store_position: Option<ImportStorePosition>,
     pub(super) dump_position: Option<NatsDumpPosition>,
     pub(crate) stream_start: Option<ImportStreamStart>,
     /// It is a system event that says which events of a stream are deleted.
@@ -49,6 +50,14 @@ impl ImportSourceEvent {
         self.printed
             .index
             .or(self.position.map(|position| position.number))
+    }
+
+    /// Whether only its time shows its place among the events of its subject. Dead letters have no order.
+    pub(crate) fn is_ordered_by_time(&self) -> bool {
+        self.number().is_none()
+            && self.dump_position.is_none()
+            && !self.is_linked
+            && !self.printed.is_dead_letter
     }
 
     pub(super) fn take_subject(&mut self, fields: &mut JsonFields<'_>, field: &str) -> Result<()> {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::{
     ImportInputNotes, ImportSourceEvent,
     event::header_name,
-    order::{ImportStreamPosition, JetStreamDelivery, NatsDumpPosition},
+    order::{ImportStorePosition, ImportStreamPosition, JetStreamDelivery, NatsDumpPosition, STREAMS_MAX},
 };
-use crate::operation::json_fields::JsonFields;
+use crate::{operation::json_fields::JsonFields, terminal::text};
 
 /// The subject of an acknowledgement begins with this.
 const ACKNOWLEDGEMENT_PREFIX: &str = "$JS.ACK.";
@@ -18,6 +18,46 @@ const ACKNOWLEDGEMENT_PREFIX: &str = "$JS.ACK.";
 const SHORT_ACKNOWLEDGEMENT_TOKENS: usize = 7;
 
 type MessageHeaders = BTreeMap<String, Vec<String>>;
+
+/// Notices a dump that ends before its stream, as with a `--count` that is too small.
+pub(super) struct NatsDumpEndChecker {
+    allows_gaps: bool,
+    /// The number of messages that were still pending at the last message of each stream, unless it is 0.
+    pending: BTreeMap<String, u64>,
+}
+
+impl NatsDumpEndChecker {
+    pub(super) fn new(allows_gaps: bool) -> Self {
+        Self {
+            allows_gaps,
+            pending: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, delivery: &JetStreamDelivery) -> Result<()> {
+        if delivery.pending == 0 || self.allows_gaps {
+            self.pending.remove(&delivery.stream);
+        } else {
+            self.pending.insert(delivery.stream.clone(), delivery.pending);
+        }
+        ensure!(
+            self.pending.len() <= STREAMS_MAX,
+            "an input has at most {STREAMS_MAX} streams, so split it here"
+        );
+        Ok(())
+    }
+
+    pub(super) fn finish(&self) -> Result<()> {
+        let Some((stream, pending)) = self.pending.first_key_value() else {
+            return Ok(());
+        };
+        bail!(
+            "the stream {} has {pending} more messages after its last one in the input: dump them all, and concatenate the files in the \
+             order of their numbers, or give --allow-gaps to import only this part",
+            text::quote(stream.as_bytes())
+        )
+    }
+}
 
 pub(super) fn is_recognized(fields: &JsonFields<'_>) -> bool {
     fields.has("hdrs")
@@ -45,7 +85,11 @@ pub(super) fn is_ambiguous(fields: &JsonFields<'_>) -> bool {
     !is_recognized(fields) && has_one_case && !text.ends_with('=') && is_binary
 }
 
-pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
+pub(super) fn read(
+    mut fields: JsonFields<'_>,
+    dumps: &mut NatsDumpEndChecker,
+    notes: &mut ImportInputNotes,
+) -> Result<ImportSourceEvent> {
     if let Some(inner) = fields.object("message") {
         fields.discard(&["message"]);
         notes.ignore(std::mem::replace(&mut fields, inner));
@@ -77,12 +121,14 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
         "the message was read without its data: export without --headers-only"
     );
     event.position = ImportStreamPosition::of(&fields, sequence, None);
+    event.store_position = ImportStorePosition::of(&fields, sequence);
     if let Some(reply) = fields
         .text("Reply")
         .filter(|reply| reply.starts_with(ACKNOWLEDGEMENT_PREFIX))
     {
         let (delivery, time) =
             parse_acknowledgement(&reply).context("`Reply` lacks the sequence or the time")?;
+        dumps.add(&delivery)?;
         event.printed.time.get_or_insert(time);
         event.dump_position = Some(NatsDumpPosition::Delivered(delivery));
         fields.discard(&["Reply"]);
@@ -107,7 +153,7 @@ fn parse_acknowledgement(reply: &str) -> Option<(JetStreamDelivery, String)> {
         sequence,
         deliveries,
         nanos,
-        _pending,
+        pending,
         ..,
     ] = *tokens
     else {
@@ -118,6 +164,7 @@ fn parse_acknowledgement(reply: &str) -> Option<(JetStreamDelivery, String)> {
         stream: stream.to_owned(),
         sequence: sequence.parse().ok()?,
         consumer: (attempt == "1").then(|| (consumer.to_owned(), deliveries)),
+        pending: pending.parse().ok()?,
     };
     let time = jiff::Timestamp::from_nanosecond(nanos.parse::<i64>().ok()?.into()).ok()?;
     Some((delivery, time.to_string()))

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 
 use super::{
     ImportInputNotes, ImportSourceEvent,
-    order::{EarlierStreamEvents, ImportStreamPosition},
+    order::{EarlierStreamEvents, ImportStorePosition, ImportStreamPosition},
     python_bytes,
 };
 use crate::operation::json_fields::JsonFields;
@@ -26,6 +26,7 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
     event.printed.data = data.into();
     event.position = ImportStreamPosition::of(&fields, "position", Some(EarlierStreamEvents::Unknown))
         .or_else(|| ImportStreamPosition::of(&fields, "global_position", None));
+    event.store_position = ImportStorePosition::of(&fields, "global_position");
     notes.ignore(fields);
     Ok(event)
 }

@@ -6,6 +6,7 @@ mod jetstream;
 mod kurrentdb;
 mod message_db;
 mod order;
+mod pages;
 mod python_bytes;
 #[cfg(test)]
 mod tests;
@@ -23,9 +24,11 @@ use crate::operation::{
     omitted_schedules,
 };
 pub(super) use event::ImportSourceEvent;
+use jetstream::NatsDumpEndChecker;
 use kurrentdb::KurrentFeedChecker;
 pub(super) use kurrentdb::{DeletedEventCollector, DeletedEvents, KurrentStreamDeletion};
 pub(super) use order::{EarlierStreamEvents, ImportStreamOrderChecker, ImportStreamStart};
+use pages::HttpPageChecker;
 
 /// An operation cannot be empty. `POST /v1/cloudevents` stores the same text.
 const NO_DATA: &str = "null";
@@ -85,6 +88,8 @@ pub(super) struct ImportRecordDecoder {
     previous: Option<ImportFormat>,
     skips_schedules: bool,
     feeds: KurrentFeedChecker,
+    pages: HttpPageChecker,
+    dumps: NatsDumpEndChecker,
 }
 
 impl ImportRecordDecoder {
@@ -94,12 +99,16 @@ impl ImportRecordDecoder {
             previous: None,
             skips_schedules: arguments.skip_schedules,
             feeds: KurrentFeedChecker::new(arguments),
+            pages: HttpPageChecker::new(arguments.allow_gaps),
+            dumps: NatsDumpEndChecker::new(arguments.allow_gaps),
         }
     }
 
     /// Fails if the input has ended too early.
     pub(super) fn finish(&self) -> Result<()> {
-        self.feeds.finish()
+        self.feeds.finish()?;
+        self.pages.finish()?;
+        self.dumps.finish()
     }
 
     pub(super) fn decode(
@@ -129,6 +138,7 @@ impl ImportRecordDecoder {
                         omitted_schedules::advice(&content.omits_schedules)
                     ))
                 );
+                self.pages.add(&content)?;
                 notes.ignored_fields.extend(content.ignored_fields);
                 return Ok(content
                     .operations
@@ -138,7 +148,9 @@ impl ImportRecordDecoder {
             }
             ImportFormat::Kurrentdb => kurrentdb::read(fields, &mut self.feeds, notes),
             ImportFormat::MessageDb => message_db::read(fields, notes).map(|event| vec![event]),
-            ImportFormat::Jetstream => jetstream::read(fields, notes).map(|event| vec![event]),
+            ImportFormat::Jetstream => {
+                jetstream::read(fields, &mut self.dumps, notes).map(|event| vec![event])
+            }
             ImportFormat::Cloudevents => cloud_events::read(fields, json, notes).map(|event| vec![event]),
         };
         let mut events = events.with_context(|| format!("read as {}", format.description()))?;

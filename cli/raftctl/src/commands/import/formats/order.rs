@@ -53,6 +53,20 @@ impl ImportStreamPosition {
     }
 }
 
+/// The place of an event among those of all subjects.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ImportStorePosition {
+    field: &'static str,
+    number: u64,
+}
+
+impl ImportStorePosition {
+    pub(super) fn of(fields: &JsonFields<'_>, field: &'static str) -> Option<Self> {
+        let number = fields.number(field)?;
+        Some(Self { field, number })
+    }
+}
+
 /// The place of a message of `nats sub --dump`.
 #[derive(Clone, Debug)]
 pub(super) enum NatsDumpPosition {
@@ -67,6 +81,8 @@ pub(super) struct JetStreamDelivery {
     pub(super) sequence: u64,
     /// The consumer and its count of deliveries, which has no gaps where the stream has. `None` for a redelivery.
     pub(super) consumer: Option<(String, u64)>,
+    /// The number of further messages that the stream had for this consumer.
+    pub(super) pending: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,6 +99,7 @@ pub(crate) struct ImportStreamOrderChecker {
     /// By the hash of the stream's name.
     last_events: HashMap<u64, ImportStreamLastEvent>,
     last_deliveries: HashMap<String, JetStreamDelivery>,
+    last_store_position: u64,
     lost_positions: u64,
 }
 
@@ -93,14 +110,15 @@ impl ImportStreamOrderChecker {
             allows_reordering: arguments.allow_reordering,
             last_events: HashMap::new(),
             last_deliveries: HashMap::new(),
+            last_store_position: 0,
             lost_positions: 0,
         }
     }
 
     /// Marks a link to an earlier event of the input as internal, and gives the first event of a stream its `stream_start`.
     pub(crate) fn check(&mut self, event: &mut ImportSourceEvent) -> Result<()> {
-        match event.dump_position.take() {
-            Some(NatsDumpPosition::Delivered(delivery)) => self.check_delivery(delivery)?,
+        match &event.dump_position {
+            Some(NatsDumpPosition::Delivered(delivery)) => self.check_delivery(delivery.clone())?,
             Some(NatsDumpPosition::Lost) => self.lost_positions += 1,
             None => {}
         }
@@ -113,6 +131,16 @@ impl ImportStreamOrderChecker {
         );
         if let Some(position) = event.position {
             self.check_position(event, position)?;
+        }
+        if let Some(ImportStorePosition { field, number }) = event.store_position {
+            let last = std::mem::replace(&mut self.last_store_position, number);
+            ensure!(
+                number >= last || self.allows_reordering,
+                ImportRefusal(format!(
+                    "`{field}` {number} follows {last}, so the events of different subjects would change their order: sort the input by \
+                     that field, or give --allow-reordering"
+                ))
+            );
         }
         ensure!(
             self.last_events.len() + self.last_deliveries.len() <= STREAMS_MAX,

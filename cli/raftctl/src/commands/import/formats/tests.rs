@@ -375,3 +375,83 @@ fn cloud_event_counts_once_by_source_and_id() {
         assert_refused(&[with("id", "e"), with(name, "other")], "same `source` and `id`");
     }
 }
+
+fn allowing_reordering() -> ImportArgs {
+    ImportArgs {
+        allow_reordering: true,
+        ..ImportArgs::default()
+    }
+}
+
+#[test]
+fn dump_of_nats_has_to_reach_the_end_of_its_stream() {
+    let message = |sequence: u64, pending: u64| {
+        let reply = format!("$JS.ACK.S.c.1.{sequence}.{sequence}.1769860800000000000.{pending}");
+        json!({"Subject": "s", "Reply": reply, "Data": "YQ=="})
+    };
+    let all = [message(1, 2), message(2, 1), message(3, 0)];
+    assert_eq!(taken(&all, &ImportArgs::default()), Ok(vec![1, 2, 3]));
+    assert_refused(&all[..2], "1 more messages");
+    assert_eq!(taken(&all[..2], &allowing_gaps()), Ok(vec![1, 2]));
+}
+
+#[test]
+fn pages_of_the_http_api_have_to_follow_each_other_up_to_the_last() {
+    let operation = |index: u64| json!({"index": index, "subject": "s", "headers": {}, "data": "a"});
+    let page = |index: u64, next: Option<u64>| json!({"operations": [operation(index)], "next": next});
+    let [first, second, last] = [page(1, Some(4)), page(4, Some(9)), page(9, None)];
+    for whole in [
+        vec![first.clone(), second.clone(), last.clone()],
+        vec![first.clone(), operation(4), operation(9)],
+    ] {
+        assert_eq!(taken(&whole, &ImportArgs::default()), Ok(vec![1, 2, 3]));
+    }
+    for part in [[first.clone(), last], [first, second]] {
+        assert_refused(&part, "--allow-gaps");
+        assert_eq!(taken(&part, &allowing_gaps()), Ok(vec![1, 2]));
+    }
+}
+
+#[test]
+fn positions_in_the_whole_store_must_not_go_back() {
+    let message = |seq: u64| json!({"subject": format!("s.{seq}"), "seq": seq, "hdrs": "", "data": "YQ=="});
+    let row = |global: u64| json!({"stream_name": format!("s-{global}"), "type": "T", "position": 0, "global_position": global, "data": "{}"});
+    for records in [[1, 10, 2].map(message), [1, 10, 2].map(row)] {
+        assert_eq!(taken(&records[..2], &ImportArgs::default()), Ok(vec![1, 2]));
+        assert_refused(&records, "--allow-reordering");
+        assert_eq!(taken(&records, &allowing_reordering()), Ok(vec![1, 2, 3]));
+    }
+}
+
+#[test]
+fn times_of_a_subject_must_not_go_back_where_nothing_else_shows_the_order() {
+    let time = |day: u8| format!("2026-01-0{day}T00:00:00Z");
+    let line = |subject: &str, day: u8| json!({"subject": subject, "time": time(day), "data": "a"});
+    let cloud_event = |day: u8| json!({"specversion": "1.0", "id": day.to_string(), "source": "/", "type": "T", "subject": "s", "time": time(day)});
+    let dead_letter =
+        |day: u8| json!({"subject": "s", "time": time(day), "attempts": 1, "operation": "YQ=="});
+    for records in [
+        [3, 2, 1].map(|day| line("s", day)).to_vec(),
+        [1, 2, 3, 2, 3, 4].map(|day| line("s", day)).to_vec(),
+        [2, 1].map(cloud_event).to_vec(),
+    ] {
+        assert_refused(&records, "--allow-reordering");
+        assert_eq!(
+            taken(&records, &allowing_reordering()).unwrap().len(),
+            records.len()
+        );
+    }
+    for records in [
+        vec![line("s", 2), line("t", 1)],
+        vec![line("s", 1), line("s", 1)],
+        vec![line("", 2), line("", 1)],
+        [2, 1].map(dead_letter).to_vec(),
+        [1, 2, 1].map(cloud_event).to_vec(),
+    ] {
+        assert_eq!(
+            taken(&records, &ImportArgs::default()),
+            Ok(vec![1, 2]),
+            "{records:?}"
+        );
+    }
+}
