@@ -67,8 +67,8 @@ pub(crate) fn past_time(text: &str) -> anyhow::Result<SystemTime> {
     if let Ok(ago) = humantime::parse_duration(text) {
         return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
     }
-    let time =
-        time(text).context("must be a time such as 2026-01-31T12:00:00Z, or a duration such as 15m")?;
+    let time = time(text)
+        .context("must be a time such as 2026-01-31T12:00:00Z, or a duration such as 15min or 2d")?;
     Ok(UNIX_EPOCH + Duration::from_micros(time.start_micros()))
 }
 

@@ -1,5 +1,7 @@
 //! A hint for users of NATS, whose wildcards are ordinary characters in a subject.
 
+use raftlog_model::attributes::before_wildcard;
+
 use crate::terminal::text;
 
 /// Prints the hint for a command whose subjects and prefixes have matched nothing.
@@ -20,7 +22,8 @@ pub(crate) fn warn_in_advance<'a>(filters: impl IntoIterator<Item = &'a String>)
 fn hint(filter: &str) -> Option<String> {
     let is_wildcard = |token: &str| token.contains('*') || token == ">";
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:".contains(&byte);
-    let (prefix, _) = filter.split_once(['*', '>'])?;
+    let (before, _) = filter.split_once(['*', '>'])?;
+    let prefix = before_wildcard(filter).unwrap_or(before);
     let advice = match prefix {
         "" => "leave it out to get everything".to_owned(),
         prefix if prefix.bytes().all(is_plain) => format!("use --prefix {prefix}"),
@@ -44,6 +47,7 @@ mod tests {
             ("orders/*", "use --prefix orders/"),
             ("it's/>", r"use --prefix 'it'\''s/'"),
             ("a b.*.paid", "use --prefix 'a b.'"),
+            ("orders/.*", "use --prefix orders/"),
             (">", "get everything"),
         ] {
             assert!(hint(filter).unwrap().ends_with(advice), "{filter}");

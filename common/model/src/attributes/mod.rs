@@ -169,8 +169,11 @@ const SEPARATORS: [char; 3] = ['/', '.', ':'];
 pub fn before_wildcard(subject: &str) -> Option<&str> {
     let mut start = 0;
     for part in subject.split(SEPARATORS) {
-        if part.ends_with('*') || matches!(part, ">" | "#") {
-            return subject.get(..start + part.find('*').unwrap_or(0));
+        if part.ends_with('*') || matches!(part, ">" | "#" | "+" | "%") {
+            let before = subject.get(..start + part.find('*').unwrap_or(0))?;
+            // After a separator, a dot belongs to the wildcard of a regular expression.
+            let without_dot = before.strip_suffix('.').filter(|rest| rest.ends_with(SEPARATORS));
+            return Some(without_dot.unwrap_or(before));
         }
         start += part.len() + 1;
     }
