@@ -23,6 +23,8 @@ const LEEWAY_SECONDS: u64 = 30;
 const FORMER_NAME_SECONDS: u64 = 86_400;
 /// Maximum number of accepted tokens that an issuer remembers.
 const ACCEPTED_MAX: usize = 4096;
+/// An RSA key has at least 2,048 bits. The library would accept half of that.
+const RSA_MODULUS_BYTES_MIN: usize = 256;
 /// Prefix of the subject of a token of a ServiceAccount; `NAMESPACE:NAME` follows.
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
@@ -90,7 +92,7 @@ struct TokenClaims {
 }
 
 impl TokenIssuer {
-    /// Keys of unknown kinds are left out.
+    /// Weak keys, and keys of unknown kinds, are left out.
     pub(crate) fn new(published: &PublishedIssuerKeys) -> Self {
         let keys = published.keys.keys.iter().filter_map(|key| {
             let decoding = DecodingKey::from_jwk(key).ok()?;
@@ -209,7 +211,11 @@ fn has_es512(token: &str) -> bool {
 
 fn algorithm(key: &Jwk) -> Option<Algorithm> {
     match &key.algorithm {
-        AlgorithmParameters::RSA(_) => Some(Algorithm::RS256),
+        AlgorithmParameters::RSA(parameters) => {
+            let modulus = URL_SAFE_NO_PAD.decode(&parameters.n).ok()?;
+            let digits = modulus.iter().skip_while(|byte| **byte == 0);
+            (digits.count() >= RSA_MODULUS_BYTES_MIN).then_some(Algorithm::RS256)
+        }
         AlgorithmParameters::EllipticCurve(parameters) => match parameters.curve {
             EllipticCurve::P256 => Some(Algorithm::ES256),
             EllipticCurve::P384 => Some(Algorithm::ES384),
@@ -328,6 +334,19 @@ pub(super) mod tests {
         // Without keys, no signature can be checked.
         issuer.keys.clear();
         assert_eq!(issuer.verify(&token, AUDIENCE, end - 1), Ok(verified));
+    }
+
+    #[test]
+    fn rsa_key_needs_2048_bits() {
+        for (modulus, is_usable) in [
+            (vec![0xff; 256], true),
+            (vec![0xff; 128], false),
+            ([[0; 128], [0xff; 128]].concat(), false),
+        ] {
+            let key = json!({"kty": "RSA", "kid": "a", "n": URL_SAFE_NO_PAD.encode(modulus), "e": "AQAB"});
+            let published = serde_json::from_value(json!({"issuer": "i", "keys": {"keys": [key]}})).unwrap();
+            assert_eq!(TokenIssuer::new(&published).keys.len(), usize::from(is_usable));
+        }
     }
 
     #[test]
