@@ -22,7 +22,10 @@ async fn prepare(network: &LinuxNamespaceNetwork, lease_reads: &str) -> TestClus
     let mut options = TestClusterConfig {
         hosts: network.hosts(),
         volumes: network.disks(),
-        ..TestClusterConfig::quick().of(NODES).with_node_flags(&flags)
+        // With short timeouts, a stall of a busy host ends a lease or a term, and fails the query in progress.
+        ..TestClusterConfig::with_timings("2s..3s", "100ms")
+            .of(NODES)
+            .with_node_flags(&flags)
     };
     for location in options.volumes.values_mut() {
         location.push(format!("lease-reads-{lease_reads}"));
