@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::table::{CHANGES_BYTES_MAX, ReplicatedKvTable, ReplicatedKvTableDelta, TABLE_BYTES_MAX};
 use raftlog_proto::v1::ExportConsumersResponse;

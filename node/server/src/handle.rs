@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaMessage;
-use raftlog_consumers::affordable_pool_size;
+use raftlog_consumer_model::pool::affordable_pool_size;
 use raftlog_core::{
     CommittedConsumerTable, CommittedProposal, CompletedSnapshot, LeaderTransferError,
     LeaderTransferResponse, MembershipChange, MembershipChangeRejection, NodeCoreStatus, NodeInput,

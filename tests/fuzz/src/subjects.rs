@@ -3,5 +3,5 @@
 
 /// The entry point of this fuzz target.
 pub fn subjects(data: &[u8]) {
-    raftlog_history::subjects::fuzzing::subject_file(data);
+    raftlog_reads::subjects::fuzzing::subject_file(data);
 }

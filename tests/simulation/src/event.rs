@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_consumers::ConsumerReadRequest;
-use raftlog_consumers::schedules::{ScheduleQueryId, ScheduleQueryResult};
 use raftlog_core::{
     AppendCondition, CommittedProposal, HistoryCopyRequest, InstallSnapshot, InstallSnapshotResponse,
     NodeInput, PeerBootstrapState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
@@ -16,6 +15,7 @@ use raftlog_history::{ChunkCompressionJob, ErasureChunkSearch};
 use raftlog_model::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_model::member::RaftMember;
 use raftlog_replicate_log::CopiedOperations;
+use raftlog_schedules::{ScheduleQueryId, ScheduleQueryResult};
 use raftlog_time::MonotonicTime;
 
 use crate::client::ClientNumber;

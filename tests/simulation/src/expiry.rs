@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_model::clock::STEP_MAX;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
@@ -187,7 +187,7 @@ fn check_start(consumer: &StoredConsumer, log: &SubmissionChecker) -> InvariantR
     let filter = settings.filter.unwrap_or_default();
     let is_missed = |index: &OperationIndex| {
         log.has_expired(*index, OperationIndex::MAX)
-            && raftlog_consumers::matches(&filter, log.subject_of(*index))
+            && raftlog_consumer_model::filter::matches(&filter, log.subject_of(*index))
     };
     let missed = OperationIndex(first)
         .through(log.cutoffs_at(OperationIndex::MAX).highest())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_consumers::stored;
+use raftlog_consumer_model::stored;
 use raftlog_model::ids::OperationIndex;
 
 use super::{ArchiveErasureRules, ErasuresByIndex};

@@ -33,7 +33,7 @@ use std::ops::RangeInclusive;
 
 use futures::TryStreamExt as _;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_consumers::stored;
+use raftlog_consumer_model::stored;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_model::lineage::id_after_erasure;

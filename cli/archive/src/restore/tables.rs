@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::GROUPS_MAX;
 use raftlog_proto::v1::consumer_start::At;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_consumers::WorkerName;
-use raftlog_consumers::stored::{
+use raftlog_consumer_model::stored::{
     self, PendingFilterUpdate, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait,
 };
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};

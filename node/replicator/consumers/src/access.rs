@@ -1,11 +1,11 @@
 //! A caller's permissions for a consumer. Every call checks them again, so a rule that is narrowed applies at once.
 
+use raftlog_consumer_model::calls::ConsumerRejection;
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_proto::schedule::owning_prefix;
 use raftlog_proto::v1::{ConsumerCaller, ConsumerFilter, ConsumerSettings};
 
-use crate::api::ConsumerRejection;
 use crate::owner;
-use crate::settings::ValidatedConsumerSettings;
 
 /// A rejection names at most this many subjects and prefixes, because it is sent in the headers of a response.
 const OUTSIDE_ENTRIES_MAX: usize = 8;

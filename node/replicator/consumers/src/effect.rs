@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 
-use crate::api::{ConsumerCallId, ConsumerRejection, Response};
+use crate::api::ConsumerCallId;
 use crate::expiry::ExpiryEffect;
 use crate::read::{ConsumerGeneration, ConsumerReadRequest};
 

@@ -33,19 +33,16 @@ mod consumer;
 mod effect;
 mod epoch;
 mod expiry;
-mod filter;
 mod log_clock;
 mod owner;
 mod pool;
 mod read;
-pub mod schedules;
-mod settings;
-pub mod stored;
-mod worker_name;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::stored;
 use raftlog_model::clock::ClockCorrections;
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
@@ -57,28 +54,18 @@ use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-pub use api::{
-    ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerRejection, Request, Response,
-    changed_consumer, start_of,
-};
+pub use api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
 use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
 use epoch::ConsumerLeaderEpochState;
 pub use expiry::{
     ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex,
 };
-pub use filter::matches;
 use log_clock::LogClock;
-pub use pool::{affordable_pool_size, pool_places_per_consumer};
 pub use read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
     weight,
 };
-pub use settings::{DeliveryOrder, ValidatedConsumerSettings, check_name};
-pub use worker_name::WorkerName;
-
-/// The minimum time between two checkpoints.
-pub const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// At this interval, positions move past the operations that do not match, and consumers review their workers. All do so at the same time,
 /// so that one checkpoint stores the changes.

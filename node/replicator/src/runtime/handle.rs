@@ -9,14 +9,14 @@ use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelectio
 use raftlog_executors::{
     AwaitedExecutionResults, ExecutorCommandError, ExecutorLogSource, ParkedOperationsPage,
 };
-use raftlog_history::committed::{CommittedLog, LogClusterLineage, LogReadError};
-use raftlog_history::reader::mask_expired;
-use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_history::{ErasureAuditStatus, OperationFetchError, ScrubSchedule};
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_model::submission::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
+use raftlog_reads::committed::{CommittedLog, LogClusterLineage, LogReadError};
+use raftlog_reads::reader::mask_expired;
+use raftlog_reads::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::version::VersionMismatch;
 use raftlog_replicate_log::{

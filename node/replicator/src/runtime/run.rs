@@ -9,15 +9,15 @@ use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
 use raftlog_access::AccessGuard;
 use raftlog_executors::{ExecutorProcessResources, ExecutorRuntime, ExecutorSetup};
-use raftlog_history::committed::CommittedLog as _;
-use raftlog_history::reader::OperationReader;
-use raftlog_history::subjects::{MemtableLimits, oldest_pending_schedule};
 use raftlog_history::{
     OfflineReplicatorLog, RecoveryReexecutionPolicy, ReplicatorLogConfig, TruncateAtForkOutcome, fork,
 };
 use raftlog_net::listener::{self, ConnectionLimiter, PortSockets};
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
+use raftlog_reads::committed::CommittedLog as _;
+use raftlog_reads::reader::OperationReader;
+use raftlog_reads::subjects::{MemtableLimits, oldest_pending_schedule};
 use raftlog_storage::retain_all::{RetainAllSetting, RetainAllWarning};
 use raftlog_storage::{
     DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileSystemDiskBackend, FilesLostError,

@@ -6,7 +6,6 @@ use raftlog_archive::object::{ArchiveObjectFormat, ArchivePosition};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_archive::{names, segment};
 use raftlog_history::OperationRecord;
-use raftlog_history::subjects::fuzzing::subject_file_seed;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::membership::MembershipConfig;
@@ -18,6 +17,7 @@ use raftlog_model::submission::{ClientSessionSequence, Submission, SubmissionOpe
 use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{LogIndex, Term};
+use raftlog_reads::subjects::fuzzing::subject_file_seed;
 
 use super::{
     capped_follower, encode_replicate_request, encoded, feed, member, node_hello, start, submit, wal_batch,
@@ -271,8 +271,8 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
 /// Checks that the seeds are valid. A rejected seed would not get the fuzzer past the decoder.
 #[cfg(test)]
 mod tests {
-    use raftlog_history::subjects::fuzzing::subject_file;
     use raftlog_model::ids::OperationIndex;
+    use raftlog_reads::subjects::fuzzing::subject_file;
 
     use super::*;
 

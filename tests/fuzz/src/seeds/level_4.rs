@@ -5,7 +5,6 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_consumers::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -14,6 +13,7 @@ use raftlog_raft::membership::MembershipConfig;
 use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::{LogIndex, Term};
+use raftlog_consumer_model::calls::Request;
 
 use super::{encode_replicate_request, encoded, member};
 use crate::consumers::{self, NAME, kind};
@@ -220,7 +220,7 @@ fn values() -> Vec<u8> {
 /// Checks that the seeds are valid. A rejected seed would not get the fuzzer past the decoder.
 #[cfg(test)]
 mod tests {
-    use raftlog_consumers::stored;
+    use raftlog_consumer_model::stored;
 
     use super::*;
 

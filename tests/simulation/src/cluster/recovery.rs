@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use raftlog_consumers::schedules::{ScheduleWalkLimits, ScheduleWalker};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorStreamEvent};
 use raftlog_executors::{ExecutorKind, ExecutorSnapshotState};
 use raftlog_history::{HistoryForkPoint, RecoveryReexecutionPolicy, keep_shared};
@@ -22,6 +21,7 @@ use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
     ReplicatorCoreEvent, ReplicatorStreamId,
 };
+use raftlog_schedules::{ScheduleWalkLimits, ScheduleWalker};
 use raftlog_storage::DiskBackend as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::MonotonicTime;

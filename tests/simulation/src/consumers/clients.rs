@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_consumers::{ConsumerRejection, Request, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerOrder, LeaseAction};

@@ -1,7 +1,8 @@
 //! Consumers apply erasures: no lease has erased data, and the errors that quote them vanish.
 
-use raftlog_consumers::stored::StoredConsumer;
-use raftlog_consumers::{ConsumerEffect, Response};
+use raftlog_consumer_model::calls::Response;
+use raftlog_consumer_model::stored::StoredConsumer;
+use raftlog_consumers::ConsumerEffect;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
 

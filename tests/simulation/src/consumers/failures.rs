@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::stored::StoredQueueRow;
+use raftlog_consumer_model::stored::StoredQueueRow;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::SimClockReading;

@@ -1,6 +1,6 @@
 //! The last lease of one queue, as the model knows it.
 
-use raftlog_consumers::stored;
+use raftlog_consumer_model::stored;
 use raftlog_proto::v1;
 use raftlog_time::MonotonicTime;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_time::MonotonicTime;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::Request;
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::calls::Request;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_proto::rate::OperationRate;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, LeaseAction};

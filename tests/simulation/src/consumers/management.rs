@@ -1,7 +1,8 @@
 //! The calls that only managed runs have: the owner changes delays, pauses, redelivers, and queries subjects.
 
-use raftlog_consumers::stored::StoredConsumer;
-use raftlog_consumers::{ConsumerCore, Request};
+use raftlog_consumer_model::calls::Request;
+use raftlog_consumer_model::stored::StoredConsumer;
+use raftlog_consumers::ConsumerCore;
 use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_start::At;
 use rand::RngExt as _;

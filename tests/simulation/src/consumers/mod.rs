@@ -36,8 +36,8 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_consumers::stored::{self, StoredConsumer};
-use raftlog_consumers::{ConsumerRejection, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_model::clock::ClockCorrections;
 use raftlog_model::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_time::{MonotonicTime, UnixMicros};

@@ -1,6 +1,6 @@
 //! A model of the actions that the workers and the owner of one consumer have really taken under one leader.
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::MonotonicTime;

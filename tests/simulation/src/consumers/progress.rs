@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_proto::v1::{ConsumerFilter, ConsumerOrder, ConsumerSettings};
 
 use super::{SubjectIndexModel, filters};

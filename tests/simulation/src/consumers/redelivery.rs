@@ -1,7 +1,7 @@
 //! Compares the response to a redelivery with its effect. The model then demands the operations again, like any that are not done.
 
-use raftlog_consumers::stored::StoredConsumer;
-use raftlog_consumers::{ConsumerRejection, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_proto::v1::RedeliverRequest;
 
 use super::SubjectIndexModel;

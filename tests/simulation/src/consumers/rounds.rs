@@ -1,7 +1,7 @@
 //! Checks the tables within a round of checkpoints. They may lack progress, but must not skip an operation, and the last one has to be
 //! the state at the beginning of the round, which was compared with the model.
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 
 use super::SubjectIndexModel;
 use super::progress::{ConsumerProgressModel, done_through};

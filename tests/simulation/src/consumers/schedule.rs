@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_proto::v1::{self, ConsumerSettings};
 use raftlog_time::UnixMicros;
 

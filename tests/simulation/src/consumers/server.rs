@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response, start_of};
+use raftlog_consumer_model::stored::{CHECKPOINT_INTERVAL, StoredConsumer};
 use raftlog_consumers::{
-    CHECKPOINT_INTERVAL, ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits,
-    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response,
-    start_of, weight,
+    ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
+    ConsumerReadRequest, ConsumerReadResult, weight,
 };
 use raftlog_model::clock::ClockCorrections;
 use raftlog_model::ids::OperationIndex;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::{ConsumerRejection, Request, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder, LeaseAction};
 use raftlog_time::MonotonicTime;

@@ -1,6 +1,6 @@
 //! The expected state of one subject at one moment. The response to a query about the subject has to match a moment since its call.
 
-use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ConsumerOrder, SubjectProgress, SubjectState};
 use raftlog_time::UnixMicros;

@@ -1,9 +1,9 @@
 //! Serves the walker from the committed log, because the reader and the subject index are not simulated.
 
-use raftlog_consumers::schedules::{ScheduleQuery, ScheduleQueryResult};
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
+use raftlog_schedules::{ScheduleQuery, ScheduleQueryResult};
 
 use super::{ScheduleChecker, key_of};
 

@@ -274,7 +274,7 @@ impl ConsumerBacklog {
 
     fn has(&self, operation: &LoggedOperation) -> bool {
         let next = self.next_of.get(&operation.subject).unwrap_or(&self.next);
-        operation.index >= *next && raftlog_consumers::matches(&self.filter, &operation.subject)
+        operation.index >= *next && raftlog_consumer_model::filter::matches(&self.filter, &operation.subject)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_core::VerifiedSnapshotBackup;
 use raftlog_model::ids::LogIndex;
 use raftlog_model::table::ReplicatedKvTableDelta;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_client::{Client, Endpoint};
-use raftlog_consumers::CHECKPOINT_INTERVAL;
+use raftlog_consumer_model::stored::CHECKPOINT_INTERVAL;
 use raftlog_model::ids::{LogIndex, Term};
 use raftlog_proto::{error, reason, v1};
 use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotFileWriter, StoredSnapshotManifest};

@@ -8,11 +8,11 @@
 
 use std::time::Duration;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_time::UnixMicros;
 
 use super::parts::queue::OpenQueue;
 use crate::ConsumerContext;
-use crate::settings::ValidatedConsumerSettings;
 
 /// The operations whose time is at most this are due.
 pub(super) fn due_through(settings: &ValidatedConsumerSettings, context: &ConsumerContext) -> UnixMicros {

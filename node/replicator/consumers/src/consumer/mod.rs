@@ -12,6 +12,8 @@ pub(crate) mod views;
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
+use raftlog_consumer_model::stored::StoredConsumer;
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{KvTableGroupChange, TableGroup};
@@ -20,8 +22,6 @@ use raftlog_time::MonotonicTime;
 
 use crate::api::ConsumerCallId;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
-use crate::settings::ValidatedConsumerSettings;
-use crate::stored::StoredConsumer;
 use crate::{AT_ONCE, ConsumerContext};
 use handlers::acks::AckHandler;
 use handlers::commands::ConsumerQueueCommandHandler;

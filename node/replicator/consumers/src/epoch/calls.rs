@@ -4,6 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::{
+    ConsumerRejection, Request, Response, changed_consumer, require, start_of,
+};
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{ValidatedConsumerSettings, check_name};
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::GROUPS_MAX;
 use raftlog_planted::plant;
@@ -15,10 +21,7 @@ use raftlog_time::MonotonicTime;
 use super::subject::SubjectProgressQuery;
 use super::views::ConsumerInfoRequestKind;
 use super::{ConsumerLeaderEpochState, PendingConsumerCallKind};
-use crate::api::{
-    ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerRejection, Request, Response,
-    changed_consumer, require, start_of,
-};
+use crate::api::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId};
 use crate::consumer::Consumer;
 use crate::consumer::handlers::acks::AckHandler;
 use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
@@ -29,10 +32,7 @@ use crate::consumer::handlers::pulls::PullHandler;
 use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::consumer::views::status::check_listing;
 use crate::expiry::ExpiryPlanner;
-use crate::owner;
-use crate::settings::{ValidatedConsumerSettings, check_name};
-use crate::worker_name::WorkerName;
-use crate::{ConsumerContext, access, filter};
+use crate::{ConsumerContext, access, owner};
 
 /// Maximum number of consumers of an owner without the permission `admin`.
 const OWNED_MAX: usize = 32;

@@ -11,6 +11,9 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::stored;
+use raftlog_consumer_model::stored::CHECKPOINT_INTERVAL;
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{
@@ -20,7 +23,7 @@ use raftlog_planted::plant;
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_time::MonotonicTime;
 
-use crate::api::{ConsumerCallId, ConsumerRejection, Response};
+use crate::api::ConsumerCallId;
 use crate::consumer::Consumer;
 use crate::consumer::handlers::checkpoint::ConsumerCheckpointHandler;
 use crate::consumer::handlers::deployment::ConsumerWorkerRolloutHandler;
@@ -31,7 +34,7 @@ use crate::consumer::handlers::settings::ConsumerSettingsHandler;
 use crate::effect::ConsumerEffect;
 use crate::expiry::ExpiryPlanner;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
-use crate::{AT_ONCE, CHECKPOINT_INTERVAL, ConsumerContext, POSITION_INTERVAL, stored};
+use crate::{AT_ONCE, ConsumerContext, POSITION_INTERVAL};
 use views::PendingConsumerInfoRequest;
 
 /// This many consumers get a whole [`ConsumerLimits::cache_bytes`](crate::ConsumerLimits::cache_bytes) each.

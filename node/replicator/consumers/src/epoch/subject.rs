@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::ConsumerRejection;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::SubjectProgress;
 
 use crate::ConsumerContext;
-use crate::api::{ConsumerCallId, ConsumerRejection};
+use crate::api::ConsumerCallId;
 use crate::consumer::Consumer;
 use crate::consumer::views::subject::{SubjectProgressQueryStep, SubjectProgressView};
 use crate::effect::ConsumerEffect;

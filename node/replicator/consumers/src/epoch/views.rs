@@ -3,18 +3,20 @@
 
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::check_name;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectProgressQuery;
 use super::{ConsumerLeaderEpochState, PendingConsumerCallKind};
-use crate::api::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Response};
+use crate::api::{ConsumerApiCall, ConsumerCallId};
 use crate::consumer::Consumer;
 use crate::consumer::views::status::ConsumerStatusView;
 use crate::read::{ConsumerReadRequest, ConsumerReadResult};
-use crate::settings::check_name;
-use crate::{ConsumerContext, access, filter};
+use crate::{ConsumerContext, access};
 
 /// After this time, a status is returned with what is known. The count continues for the next call.
 const WAIT_MAX: Duration = Duration::from_millis(500);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::settings::milliseconds;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
@@ -15,7 +16,6 @@ use raftlog_time::UnixMicros;
 use super::query::{ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex};
 use crate::consumer::Consumer;
 use crate::consumer::views::unfinished::{FinishedBounds, UnfinishedOperationsView};
-use crate::settings::milliseconds;
 
 pub(super) type ConsumersByName = BTreeMap<Arc<str>, Consumer>;
 

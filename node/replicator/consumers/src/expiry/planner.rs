@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::ConsumerRejection;
+use raftlog_consumer_model::settings::milliseconds;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, PrefixExpiryState};
@@ -16,9 +18,7 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use super::examination::{ConsumersByName, CutoffAdvance, CutoffSchedule, ExpiryOutlook, RuleExamination};
 use super::query::{ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult};
 use crate::ConsumerContext;
-use crate::api::ConsumerRejection;
 use crate::effect::ConsumerEffect;
-use crate::settings::milliseconds;
 
 /// A rule rests this many times as long as its examination has taken, unless its cutoff may move earlier. A count of a long history is slow.
 const REST_FACTOR: u32 = 20;

@@ -1,6 +1,7 @@
 //! Retries and erasures in the pool. A large table takes them in steps.
 
-use raftlog_consumers::{ConsumerLimits, ConsumerRejection, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumers::ConsumerLimits;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_replicate_log::erasure::ErasureSelection;
 

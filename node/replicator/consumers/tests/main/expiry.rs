@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::ConsumerRejection;
 use raftlog_consumers::{
-    ConsumerRejection, ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan,
-    TimedOperationIndex,
+    ExpiryEffect, ExpiryQuery, ExpiryQueryId, ExpiryQueryResult, KeptOperationSpan, TimedOperationIndex,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_start::At;

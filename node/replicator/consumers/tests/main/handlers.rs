@@ -1,6 +1,6 @@
 //! Handlers that crash, hang or are blocked, and pulls whose responses get lost.
 
-use raftlog_consumers::Request;
+use raftlog_consumer_model::calls::Request;
 use raftlog_proto::v1::LeaseAction::{Ack, Extend, Nack, Park, Release};
 use raftlog_proto::v1::{self, Acknowledgement, ConsumerSettings};
 

@@ -139,7 +139,7 @@ fn a_consumer_without_its_workers_has_neither_leases_nor_waits() {
     }]);
     fixture.control(ConsumersControl::Handover);
     let mut stored = fixture.stored().unwrap();
-    let keys = |stored: &raftlog_consumers::stored::StoredConsumer| {
+    let keys = |stored: &raftlog_consumer_model::stored::StoredConsumer| {
         let change = stored.change(&"c".into(), None);
         change.values.into_keys().collect::<Vec<_>>()
     };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::{ConsumerLimits, Request};
+use raftlog_consumer_model::calls::Request;
+use raftlog_consumers::ConsumerLimits;
 use raftlog_proto::v1::LeaseAction::{Ack, Extend, Nack, Park, Release};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{Acknowledgement, ConsumerSettings, Lease, PullRequest};

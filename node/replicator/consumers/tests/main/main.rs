@@ -19,6 +19,5 @@ mod position;
 mod postponing;
 mod redelivery;
 mod rig;
-mod schedules;
 mod settings;
 mod subject;

@@ -1,6 +1,6 @@
 //! Tests of the permissions to create, use and view a consumer.
 
-use raftlog_consumers::{Request, Response};
+use raftlog_consumer_model::calls::{Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{ConsumerCaller, ConsumerSettings, ListConsumersRequest};
 

@@ -1,6 +1,7 @@
 //! Redelivery of the operations of one subject.
 
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerLimits, Response};
+use raftlog_consumer_model::calls::Response;
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallAdmission, ConsumerCallId, ConsumerLimits};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LeaseAction::{Ack, Park};
 use raftlog_proto::v1::{ConsumerCaller, ConsumerOrder, ConsumerSettings, ListQueuesRequest};

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response};
+use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
-    ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response, SubjectSelection, weight,
+    ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
 };
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
@@ -372,7 +373,7 @@ impl ConsumerFixture {
     }
 
     pub(crate) fn send(&mut self, request: Request) -> ConsumerCallId {
-        let start = match (&request, raftlog_consumers::start_of(&request)) {
+        let start = match (&request, raftlog_consumer_model::calls::start_of(&request)) {
             (Request::Redeliver(request), _) => Some(request.from_index),
             (_, Some(At::First(_))) => Some(self.first),
             (_, Some(At::TimeMicros(time))) => Some(time.div_ceil(100)),

@@ -1,6 +1,6 @@
 //! How far the consumers are with one subject.
 
-use raftlog_consumers::{Request, Response};
+use raftlog_consumer_model::calls::{Request, Response};
 use raftlog_proto::v1::LeaseAction::{Ack, Nack, Park, Release};
 use raftlog_proto::v1::{Consumer, ConsumerOrder, ConsumerSettings, ListConsumersRequest};
 

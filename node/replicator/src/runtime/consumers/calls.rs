@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, start_of};
+use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response, start_of};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallId};
 use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;

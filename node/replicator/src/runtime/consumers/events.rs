@@ -2,7 +2,8 @@
 //!
 //! A client may go away at any moment. The types here clean up when they are dropped, so that no lease stays with such a client.
 
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallId};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, ReplicatorProgress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use raftlog_consumers::{
     ExpiryQuery, ExpiryQueryResult, KeptOperationSpan, SubjectSelection, TimedOperationIndex,
 };
-use raftlog_history::reader::{ReadCursorSink, ReadMemoryBudgetClass};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ConsumerFilter;
+use raftlog_reads::reader::{ReadCursorSink, ReadMemoryBudgetClass};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;

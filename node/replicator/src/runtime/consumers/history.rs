@@ -12,12 +12,12 @@ use prometheus_client::metrics::counter::Counter;
 use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
 };
-use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{OperationReader, ReadCursor, ReadCursorSink, to_logged_operation};
-use raftlog_history::subjects::SubjectFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, LoggedOperation};
+use raftlog_reads::committed::LogReadError;
+use raftlog_reads::reader::{OperationReader, ReadCursor, ReadCursorSink, to_logged_operation};
+use raftlog_reads::subjects::SubjectFilter;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::ERASE_SUBJECT;
 use raftlog_replicate_log::history_requests::{

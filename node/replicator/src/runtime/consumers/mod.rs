@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use raftlog_history::reader::OperationReader;
 use raftlog_model::ids::{NodeNumber, OperationIndex};
+use raftlog_reads::reader::OperationReader;
 use raftlog_replicate_log::{ConsumersControl, ReplicatorStreamId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};

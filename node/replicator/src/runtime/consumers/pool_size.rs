@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use raftlog_consumers::affordable_pool_size;
+use raftlog_consumer_model::pool::affordable_pool_size;
 
 #[derive(Debug)]
 pub(in crate::runtime) struct QueuePoolSize {

@@ -1,16 +1,16 @@
-//! Drives the [core of schedules](raftlog_consumers::schedules) within the task of consumers, and carries out its effects.
+//! Drives the [core of schedules](raftlog_schedules) within the task of consumers, and carries out its effects.
 
 use std::sync::Arc;
 
-use raftlog_consumers::schedules::{
-    ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
-};
-use raftlog_history::reader::OperationReader;
 use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
 use raftlog_proto::v1::ScheduleWalkObstacle::{self, NotIndexed, Unreadable};
+use raftlog_reads::reader::OperationReader;
 use raftlog_replicate_log::schedule::{ScheduleCursor, ScheduleKey};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
+use raftlog_schedules::{
+    ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
+};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};

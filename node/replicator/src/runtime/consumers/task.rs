@@ -6,10 +6,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raftlog_consumer_model::calls::{Request, Response};
 use raftlog_consumers::{
     ConsumerCallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ExpiryEffect, ExpiryQueryId,
-    ExpiryQueryResult, Request, Response,
+    ExpiryQueryResult,
 };
 use raftlog_metrics::gauge_value;
 use raftlog_model::ids::{NodeNumber, OperationIndex};

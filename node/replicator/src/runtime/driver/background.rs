@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_history::reader::OperationReader;
 use raftlog_history::{CHUNK_CHECK_INTERVAL, ChunkCompressionJob, ErasureChunkSearch};
 use raftlog_model::ids::OperationIndex;
 use raftlog_process::clock;
+use raftlog_reads::reader::OperationReader;
 use raftlog_replicate_log::ErasureProgress;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use raftlog_executors::has_dead_letters;
 use raftlog_history::ErasureAuditStatus;
-use raftlog_history::committed::{CommittedLog, LogReadError};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ErasureState};
+use raftlog_reads::committed::{CommittedLog, LogReadError};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::history_requests::{
     AgedOperationsRequest, AgedOperationsResponse, ErasureProgressRequest, ErasureProgressResponse,

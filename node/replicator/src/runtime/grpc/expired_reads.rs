@@ -1,9 +1,9 @@
 //! The expired operations that the request of a read or watch lets it pass over.
 
-use raftlog_history::reader::{ExpiredReadPolicy, ReportedExpiry};
-use raftlog_history::subjects::SubjectFilter;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
+use raftlog_reads::reader::{ExpiredReadPolicy, ReportedExpiry};
+use raftlog_reads::subjects::SubjectFilter;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use tonic::Status;
 

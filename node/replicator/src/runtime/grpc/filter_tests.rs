@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use http_body::Body as _;
 use prost::Message;
-use raftlog_history::reader::OperationReader;
-use raftlog_history::subjects::{MemtableLimits, SubjectIndex};
 use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_proto::v1::operation_log_server::OperationLog as _;
 use raftlog_proto::v1::{ReadRequest, ReadResponse, WatchRequest, WatchResponse};
+use raftlog_reads::reader::OperationReader;
+use raftlog_reads::subjects::{MemtableLimits, SubjectIndex};
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::SeedableRng as _;

@@ -1,12 +1,12 @@
 //! Serves [loads](raftlog_net::streams::loads) from the reader, for `ReadMany` and for `Read`.
 
 use prost::Message as _;
-use raftlog_history::reader::{
-    LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome, SubjectReadRequest,
-};
 use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::loads::EncodedReadOutcome;
 use raftlog_proto::v1::ReadResponse;
+use raftlog_reads::reader::{
+    LogHashVisibility, OperationReader, ReadMemoryBudgetClass, SubjectReadOutcome, SubjectReadRequest,
+};
 
 /// The outcome of each load, and the share of the lane that covers them until they are copied into a body.
 pub(super) async fn load(

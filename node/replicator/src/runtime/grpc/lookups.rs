@@ -1,12 +1,12 @@
 //! Serves the leader's lookups of the last operations of subjects, which it needs to decide conditions.
 
-use raftlog_history::committed::CommittedLog as _;
-use raftlog_history::subjects::SubjectLookupError;
 use raftlog_model::attributes::ERASE_SUBJECT;
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_proto::error::status;
 use raftlog_proto::v1::{LookUpSubjectsRequest, LookUpSubjectsResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, reason};
+use raftlog_reads::committed::CommittedLog as _;
+use raftlog_reads::subjects::SubjectLookupError;
 use raftlog_replicate_log::schedule::SCHEDULE_PREFIX;
 use tonic::{Code, Status};
 

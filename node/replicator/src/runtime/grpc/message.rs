@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{ReadBatch, ReadBatchIndexRange, ReadCursor};
 use raftlog_net::budget::MemoryBudget;
 use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
+use raftlog_reads::committed::LogReadError;
+use raftlog_reads::reader::{ReadBatch, ReadBatchIndexRange, ReadCursor};
 use tokio::time::Instant;
 
 /// Every call may have a piece of this size.

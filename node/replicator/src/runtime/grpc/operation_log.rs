@@ -30,13 +30,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
-use raftlog_history::committed::CommittedLog as _;
-use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{
-    ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor,
-    ReadMemoryBudgetClass, SubjectReadLimit, SubjectReadRequest,
-};
-use raftlog_history::subjects::{SubjectFilter, SubjectFilterFingerprint};
 use raftlog_model::attributes::check_subject;
 use raftlog_model::ids::OperationIndex;
 use raftlog_net::budget::ClientFairnessKey;
@@ -52,6 +45,12 @@ use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadManyRequest,
     ReadManyResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
+use raftlog_reads::committed::{CommittedLog as _, LogReadError};
+use raftlog_reads::reader::{
+    ExpiredReadGuard, ExpiredReadPolicy, LogHashVisibility, OperationReader, ParsedResumeToken, ReadCursor,
+    ReadMemoryBudgetClass, SubjectReadLimit, SubjectReadRequest,
+};
+use raftlog_reads::subjects::{SubjectFilter, SubjectFilterFingerprint};
 use raftlog_replicate_log::relayed::{CLIENT, READ_INDEX};
 use raftlog_time::UnixMicros;
 use tokio::time::timeout;

@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use raftlog_executors::AwaitedExecutionResults;
 use raftlog_history::ErasureAuditStatus;
-use raftlog_history::committed::CommittedLog;
-use raftlog_history::reader::mask_expired;
 use raftlog_model::ids::{ClusterId, OperationIndex};
 use raftlog_process::clock;
 use raftlog_proto::error::status;
@@ -22,6 +20,8 @@ use raftlog_proto::v1::{
     ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults, history_answer,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
+use raftlog_reads::committed::CommittedLog;
+use raftlog_reads::reader::mask_expired;
 use raftlog_replicate_log::archivers;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::history_requests::{

@@ -1,9 +1,9 @@
 //! Derives the response to a setting or a cancellation from the committed log, so that a duplicate gets the same under any leader. If
 //! expiry or an erasure may have changed what the log says, the response tells that.
 
-use raftlog_history::committed::{CommittedLog as _, LogReadError};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::ScheduleOperationOutcome;
+use raftlog_reads::committed::{CommittedLog as _, LogReadError};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::EXPIRE_SUBJECT;
 use raftlog_replicate_log::history_requests::ScheduleOutcomesRequest;

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-use raftlog_history::committed::LogReadError;
-use raftlog_history::reader::{OperationReader, ParsedResumeToken, ReadBatch, ReadCursor, ReadCursorOutcome};
-use raftlog_history::subjects::SubjectFilterFingerprint;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::OperationIndex;
 use raftlog_net::streams::grpc::{PlaceholderStream, respond};
 use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
+use raftlog_reads::committed::LogReadError;
+use raftlog_reads::reader::{OperationReader, ParsedResumeToken, ReadBatch, ReadCursor, ReadCursorOutcome};
+use raftlog_reads::subjects::SubjectFilterFingerprint;
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 use tonic::{Response, Status};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use raftlog_access::AccessGuard;
 use raftlog_executors::ApplyResultHashCache;
-use raftlog_history::reader::OperationReader;
-use raftlog_history::subjects::SubjectIndex;
 use raftlog_net::listener::ConnectionLimiter;
 use raftlog_process::volume::VolumeMonitor;
+use raftlog_reads::reader::OperationReader;
+use raftlog_reads::subjects::SubjectIndex;
 
 use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::watchers::WatcherRegistry;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftlog_history::subjects::SubjectIndex;
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_proto::v1::VolumeUsage;
+use raftlog_reads::subjects::SubjectIndex;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::runtime::grpc::shared::ReplicatorGrpcState;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use raftlog_history::ErasureAuditStatus;
-use raftlog_history::committed::LogReadError;
 use raftlog_model::feature::FeatureLevel;
 use raftlog_model::ids::ClusterId;
 use raftlog_proto::error::{no_longer_held, status};
 use raftlog_proto::{reason, v1};
+use raftlog_reads::committed::LogReadError;
 use raftlog_replicate_log::MalformedReplicationMessage;
 use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
 use tonic::Code;
@@ -71,9 +71,9 @@ pub(in crate::runtime) fn rejected(rejection: &NodeStreamRejection) -> tonic::St
 
 /// The status of a call about consumers that has failed.
 pub(in crate::runtime) fn consumer_rejected(
-    rejection: &raftlog_consumers::ConsumerRejection,
+    rejection: &raftlog_consumer_model::calls::ConsumerRejection,
 ) -> tonic::Status {
-    use raftlog_consumers::ConsumerRejection;
+    use raftlog_consumer_model::calls::ConsumerRejection;
     let code = match rejection {
         ConsumerRejection::Invalid(_) | ConsumerRejection::NothingToRedeliver(_) => Code::InvalidArgument,
         ConsumerRejection::Forbidden(_) => Code::PermissionDenied,

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_consumer_model::stored::{self, StoredConsumer};
 use raftlog_core::CompletedSnapshot;
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::history_requests::{FilteredLogReadRequest, SubjectFilteredLogRange};

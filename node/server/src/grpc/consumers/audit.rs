@@ -1,7 +1,7 @@
 //! The lines of the audit log for commands about consumers.
 
 use raftlog_access::{ForceFlag, audit_consumer};
-use raftlog_consumers::{Request, Response, changed_consumer};
+use raftlog_consumer_model::calls::{Request, Response, changed_consumer};
 
 use super::identity;
 use super::methods::EncodedConsumerResponse;

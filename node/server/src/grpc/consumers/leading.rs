@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog_consumers::start_of;
+use raftlog_consumer_model::calls::start_of;
 use raftlog_core::NodeRole;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::consumer_call::Request;

@@ -1,6 +1,7 @@
 //! The workers and the owner of the consumers in a run with expiry.
 
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response};
+use raftlog_consumer_model::calls::{ConsumerRejection, Request, Response};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallId};
 use raftlog_model::ids::{NodeNumber, OperationIndex};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerOrder, LeaseAction};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use raftlog_history::reader::{ExpiredReadGuard, ExpiredReadPolicy, mask_expired};
-use raftlog_history::subjects::SubjectFilter;
 use raftlog_model::ids::{NodeNumber, OperationIndex};
+use raftlog_reads::reader::{ExpiredReadGuard, ExpiredReadPolicy, mask_expired};
+use raftlog_reads::subjects::SubjectFilter;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use rand::{RngExt as _, SeedableRng as _};

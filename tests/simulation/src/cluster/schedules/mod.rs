@@ -6,13 +6,13 @@ mod recovered;
 
 use std::time::Duration;
 
-use raftlog_consumers::schedules::{
-    ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
-};
 use raftlog_model::ids::NodeNumber;
 use raftlog_proto::v1::ScheduleWalkObstacle;
 use raftlog_replicate_log::schedule::ScheduleKey;
 use raftlog_replicate_log::{ConsumersControl, FromReplicator};
+use raftlog_schedules::{
+    ScheduleEffect, ScheduleQuery, ScheduleQueryId, ScheduleQueryResult, ScheduleWalkLimits, ScheduleWalker,
+};
 
 use super::SimCluster;
 use super::administrator::SimAdminPhase;

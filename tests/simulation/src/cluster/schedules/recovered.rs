@@ -1,11 +1,11 @@
 //! A member that was recovered as a new cluster has to fire the schedules that are pending in its history, and no others.
 
 use anyhow::{Context as _, bail};
-use raftlog_consumers::schedules::ScheduleEffect;
 use raftlog_core::{NodeInput, ReplicatorStreamEvent};
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::schedule_batch::DueScheduleBatch;
 use raftlog_replicate_log::{FromReplicator, LogOperation};
+use raftlog_schedules::ScheduleEffect;
 
 use crate::cluster::SimCluster;
 use crate::cluster::recovery::{ROUNDS_MAX, SimRecoveredMember};

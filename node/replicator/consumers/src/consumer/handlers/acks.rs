@@ -5,6 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, require};
+use raftlog_consumer_model::settings::{ValidatedConsumerSettings, WAIT_MAX, milliseconds};
+use raftlog_consumer_model::stored::QueueWaitCause;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{AcknowledgeResponse, Acknowledgement, LeaseAction};
@@ -12,7 +15,6 @@ use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 
 use crate::ConsumerContext;
-use crate::api::{ConsumerRejection, require};
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
@@ -25,8 +27,6 @@ use crate::consumer::parts::queues::TIMED_LISTS;
 use crate::consumer::parts::retry_limit::FailingRetryLimit;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
-use crate::settings::{ValidatedConsumerSettings, WAIT_MAX, milliseconds};
-use crate::stored::QueueWaitCause;
 
 const ACKS_MAX: usize = 4_096;
 const TOKEN_BYTES_MAX: usize = 256;

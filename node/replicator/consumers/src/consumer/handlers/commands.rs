@@ -8,12 +8,15 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, require};
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::api::{ConsumerRejection, require};
+use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::bulk::{BulkQueueChange, PendingBulkChanges};
@@ -23,8 +26,6 @@ use crate::consumer::parts::fairness::DispatchFairness;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::{ConsumerContext, filter};
 
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;

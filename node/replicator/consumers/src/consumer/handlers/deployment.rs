@@ -10,11 +10,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::ConsumerRejection;
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{ConsumerFilter, DeclareConsumerRequest};
 use raftlog_time::MonotonicTime;
 
-use crate::api::ConsumerRejection;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
@@ -23,9 +26,6 @@ use crate::consumer::parts::pulls::WaitingPulls;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::parts::workers::{ENTRY_GRACE_PERIOD, KnownWorker, WorkerRegistry};
-use crate::filter;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::worker_name::WorkerName;
 
 pub(crate) struct ConsumerWorkerRolloutHandler<'a> {
     served_since: MonotonicTime,

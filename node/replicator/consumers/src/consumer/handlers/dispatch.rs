@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_time::MonotonicTime;
@@ -24,7 +25,6 @@ use crate::consumer::parts::retry_limit::FailingRetryLimit;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::consumer::{Consumer, delay};
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 
 /// An upper bound of the size of a lease in a response, without its subject and operations.
 const LEASE_BYTES: usize = 64;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
+
 use crate::ConsumerContext;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
 use crate::consumer::parts::pulls::WaitingPull;
 use crate::consumer::parts::queue::CachedOperation;
 use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 
 pub(super) struct PullEligibility<'a> {
     pub(super) settings: &'a ValidatedConsumerSettings,

@@ -9,11 +9,14 @@
 use std::sync::Arc;
 
 use itertools::Itertools as _;
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::schedule::owning_subject;
 use raftlog_time::MonotonicTime;
 
+use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::bulk::{BulkQueueChange, PendingBulkChanges};
@@ -24,8 +27,6 @@ use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::read::ConsumerReadResult;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::{ConsumerContext, filter};
 
 pub(crate) struct ConsumerErasureHandler<'a> {
     settings: &'a ValidatedConsumerSettings,

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings, WAIT_MAX};
+use raftlog_consumer_model::stored::{StoredConsumer, StoredLease, StoredQueueRow};
 use raftlog_model::codec::LogDecodeError;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::TableGroup;
@@ -16,8 +18,6 @@ use crate::consumer::parts::erasures::ConsumerErasureState;
 use crate::consumer::parts::lease::{QueueLease, QueueLeaseGrant};
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, WAIT_MAX};
-use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow};
 
 pub(crate) struct ConsumerQueueLoader<'a> {
     settings: &'a ValidatedConsumerSettings,

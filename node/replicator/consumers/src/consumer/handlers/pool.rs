@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftlog_consumer_model::pool::pool_places_per_consumer;
 use raftlog_time::MonotonicTime;
 
 use crate::ConsumerContext;
@@ -13,7 +14,6 @@ use crate::consumer::parts::resumption::{
 };
 use crate::consumer::parts::retry_limit::FailingRetryLimit;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
-use crate::pool::pool_places_per_consumer;
 
 /// The waits of dormant queues end in steps of at least this length.
 const WAITS_INTERVAL: Duration = Duration::from_millis(2);

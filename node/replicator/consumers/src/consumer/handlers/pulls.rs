@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, require};
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::api::{ConsumerCallId, ConsumerRejection, require};
+use crate::ConsumerContext;
+use crate::api::ConsumerCallId;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
@@ -16,9 +21,6 @@ use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls, pull_response};
 use crate::consumer::parts::queue::OpenQueue;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::workers::WorkerRegistry;
-use crate::settings::ValidatedConsumerSettings;
-use crate::worker_name::WorkerName;
-use crate::{ConsumerContext, filter};
 
 /// Maximum number of leases in a response, and of operations in a lease.
 const COUNT_MAX: usize = 1_024;

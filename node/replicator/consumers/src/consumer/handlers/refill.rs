@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_time::MonotonicTime;
@@ -20,7 +21,6 @@ use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL, REFILLS_MA
 use crate::consumer::parts::reservations::LastAttemptWorkerReservations;
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight};
-use crate::settings::ValidatedConsumerSettings;
 
 /// When a large table recovers, and more than this many retries lack their operations, one read for all of them is tried first.
 const BULK_RETRIES_MIN: usize = 128;

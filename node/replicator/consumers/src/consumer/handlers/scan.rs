@@ -1,5 +1,6 @@
 //! A **scan** reads the matches after the position.
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_proto::v1::LoggedOperation;
@@ -13,7 +14,6 @@ use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL};
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::{Consumer, delay};
 use crate::read::{ConsumerReadRequest, ConsumerReadResult};
-use crate::settings::ValidatedConsumerSettings;
 
 /// The size of a scan of an inactive consumer.
 const IDLE_SCAN_BYTES: usize = 16 << 10;

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
+use crate::ConsumerContext;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::pending_count::ConsumerBacklogCounter;
@@ -13,8 +16,6 @@ use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::parts::workers::WorkerRegistry;
 use crate::effect::ConsumerEffect;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::{ConsumerContext, filter};
 
 pub(crate) struct ConsumerSettingsHandler<'a> {
     name: &'a Arc<str>,

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
@@ -17,7 +18,6 @@ use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls};
 use crate::consumer::parts::queues::DeliveryQueueSchedulingClass;
 use crate::consumer::parts::reservations::{LastAttemptWorkerReservation, LastAttemptWorkerReservations};
 use crate::consumer::parts::workers::WorkerRegistry;
-use crate::settings::ValidatedConsumerSettings;
 
 /// The leases that a pull may get now.
 #[derive(Debug)]

@@ -5,6 +5,9 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::ConsumerRejection;
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -12,11 +15,9 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use super::queue::{ActiveDeliveryQueueState, CachedOperation, OpenQueue};
 use super::queues::{ActiveDeliveryQueueTable, DeliveryQueueSchedulingClass, QueueAllowance};
 use super::read_ahead::ReadAheadBuffer;
-use crate::api::ConsumerRejection;
+use crate::ConsumerContext;
 use crate::consumer::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
 use crate::consumer::delay;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::{ConsumerContext, filter};
 
 /// Where a match is kept when the position passes it.
 #[derive(Debug, Clone, Copy)]

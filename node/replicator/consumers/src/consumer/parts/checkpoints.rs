@@ -1,8 +1,10 @@
 //! A consumer's part of a checkpoint: the difference between its stored state and its state in memory. With dormant queues, the
-//! difference is stored by a [round](crate::stored::round).
+//! difference is stored by a [round](raftlog_consumer_model::stored::round).
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::stored::StoredConsumer;
+use raftlog_consumer_model::stored::round::CheckpointRoundParts;
 use raftlog_model::ids::OperationIndex;
 use raftlog_model::table::{CHANGES_BYTES_MAX, KvTableGroupChange};
 use raftlog_planted::plant;
@@ -11,8 +13,6 @@ use raftlog_time::MonotonicTime;
 use super::backlog::DeliveryBacklog;
 use super::dormant::OutdatedDormantRows;
 use super::schedule::ConsumerWakeupSchedule;
-use crate::stored::StoredConsumer;
-use crate::stored::round::CheckpointRoundParts;
 
 /// The changes of a consumer since its last checkpoint, besides those of its backlog.
 #[derive(Debug, Default)]

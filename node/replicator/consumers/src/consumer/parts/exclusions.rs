@@ -5,8 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use raftlog_consumer_model::worker_name::WorkerName;
+
 use super::lease::QueueLeaseGrant;
-use crate::worker_name::WorkerName;
 
 /// Maximum number of exclusions. The oldest is evicted for a new one.
 const EXCLUSIONS_MAX: usize = 4_096;

@@ -3,10 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
-
-use crate::worker_name::WorkerName;
 
 /// To whom a lease was issued, and when.
 #[derive(Debug, Clone)]

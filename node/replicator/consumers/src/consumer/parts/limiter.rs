@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use raftlog_consumer_model::settings::DeliveryLimits;
 use raftlog_planted::plant;
 use raftlog_proto::v1::ConsumerLimit;
 use raftlog_time::MonotonicTime;
 use raftlog_time::bucket::TokenBucket;
 
 use super::queues::{ActiveDeliveryQueueTable, DeliveryQueueSchedulingClass};
-use crate::settings::DeliveryLimits;
 
 /// A limit counts as reached for this much longer, so that a status between an acknowledgement and the next pull shows it too.
 const REACHED_FOR: Duration = Duration::from_secs(1);

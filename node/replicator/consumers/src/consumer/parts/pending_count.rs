@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 
@@ -12,7 +13,6 @@ use crate::ConsumerContext;
 use crate::consumer::delay;
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
-use crate::settings::ValidatedConsumerSettings;
 
 /// A running count of the operations that are not done. It begins with those that were there when it was created, adds later matches, and
 /// subtracts the operations that were done since. So each operation is counted once, however often clients ask.

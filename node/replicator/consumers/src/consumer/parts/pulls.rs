@@ -4,6 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, Response};
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{ValidatedConsumerSettings, milliseconds};
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerFilter};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -12,11 +16,9 @@ use super::backlog::DeliveryBacklog;
 use super::exclusions::WorkerSubjectExclusions;
 use super::queue::CachedOperation;
 use super::queues::ActiveDeliveryQueueTable;
-use crate::api::{ConsumerCallId, ConsumerRejection, Response};
+use crate::ConsumerContext;
+use crate::api::ConsumerCallId;
 use crate::consumer::delay;
-use crate::settings::{ValidatedConsumerSettings, milliseconds};
-use crate::worker_name::WorkerName;
-use crate::{ConsumerContext, filter};
 
 /// Maximum number of pulls that wait at one consumer.
 const PULLS_MAX: usize = 256;

@@ -10,13 +10,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftlog_consumer_model::stored::QueueWaitCause;
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::lease::{QueueLease, QueueLeaseGrant};
-use crate::stored::QueueWaitCause;
-use crate::worker_name::WorkerName;
 
 /// A queue is a [suspect](crate::consumer::handlers::suspects) after this many expiries in a row.
 const SUSPECT_EXPIRIES: u8 = 2;

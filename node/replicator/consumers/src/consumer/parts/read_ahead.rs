@@ -5,6 +5,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_time::UnixMicros;
@@ -12,7 +13,6 @@ use raftlog_time::UnixMicros;
 use super::queue::CachedOperation;
 use crate::consumer::budget::SCHEDULED_BYTES;
 use crate::read::weight;
-use crate::settings::ValidatedConsumerSettings;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReadAheadBuffer {

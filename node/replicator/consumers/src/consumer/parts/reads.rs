@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
 use raftlog_model::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ERASE_SUBJECT;
 use raftlog_time::MonotonicTime;
@@ -12,7 +13,6 @@ use crate::effect::ConsumerEffect;
 use crate::read::{
     ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
 };
-use crate::settings::ValidatedConsumerSettings;
 use crate::{AT_ONCE, ConsumerContext};
 
 /// An inactive consumer waits this long after a scan that has found matches. Any consumer waits this long before it looks again for

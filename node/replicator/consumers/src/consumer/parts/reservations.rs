@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_time::MonotonicTime;
 
 use super::pulls::WaitingPulls;
 use super::queue::ActiveDeliveryQueueState;
 use super::queues::{ActiveDeliveryQueueTable, DeliveryQueueSchedulingClass};
 use super::workers::WorkerRegistry;
-use crate::worker_name::WorkerName;
 
 /// A worker that gets no new leases, so that it becomes idle for a last attempt.
 #[derive(Debug)]

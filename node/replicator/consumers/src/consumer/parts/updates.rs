@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
+use raftlog_consumer_model::stored::{PendingDeliveryDelayReduction, PendingFilterUpdate, StoredConsumer};
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_proto::v1::ConsumerFilter;
-
-use crate::filter;
-use crate::settings::ValidatedConsumerSettings;
-use crate::stored::{PendingDeliveryDelayReduction, PendingFilterUpdate, StoredConsumer};
-use crate::worker_name::WorkerName;
 
 /// A pending filter is always narrower than that of the settings, and a pending delay shorter.
 #[derive(Debug, Default)]

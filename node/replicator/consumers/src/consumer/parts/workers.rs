@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_proto::v1::ConsumerFilter;
 use raftlog_time::MonotonicTime;
 
-use crate::settings::ValidatedConsumerSettings;
-use crate::worker_name::WorkerName;
-use crate::{POSITION_INTERVAL, filter};
+use crate::POSITION_INTERVAL;
 
 /// Maximum number of workers that are remembered.
 const WORKERS_MAX: usize = 1_024;

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::calls::{ConsumerRejection, require};
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings, milliseconds};
+use raftlog_consumer_model::stored::QueueWaitCause;
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{self, ConsumerStall, QueueState};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::ConsumerContext;
-use crate::api::{ConsumerRejection, require};
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::dormant::DormantQueue;
 use crate::consumer::parts::exclusions::WorkerSubjectExclusions;
@@ -20,9 +23,6 @@ use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::parts::schedule::ConsumerWakeupSchedule;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
 use crate::consumer::{Consumer, delay};
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, milliseconds};
-use crate::stored::QueueWaitCause;
-use crate::worker_name::WorkerName;
 
 const LISTED_DEFAULT: usize = 1_000;
 const LISTED_MAX: usize = 10_000;

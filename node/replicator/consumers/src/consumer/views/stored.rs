@@ -3,6 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::ValidatedConsumerSettings;
+use raftlog_consumer_model::stored::{
+    StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes,
+};
 use raftlog_planted::plant;
 
 use crate::consumer::Consumer;
@@ -13,8 +17,6 @@ use crate::consumer::parts::queue::{ActiveDeliveryQueueState, truncated};
 use crate::consumer::parts::queues::STORED_ERRORS_MAX;
 use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::consumer::parts::updates::PendingSettingsUpdates;
-use crate::settings::ValidatedConsumerSettings;
-use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes};
 
 /// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;

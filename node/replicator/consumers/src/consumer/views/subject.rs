@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use raftlog_consumer_model::stored::QueueWaitCause;
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_model::ids::OperationIndex;
 use raftlog_proto::v1::{QueueState, SubjectProgress, SubjectState};
 use raftlog_time::UnixMicros;
@@ -16,9 +19,6 @@ use crate::consumer::parts::queue::OpenQueue;
 use crate::consumer::parts::reads::ConsumerReadState;
 use crate::consumer::{Consumer, delay};
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection};
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
-use crate::stored::QueueWaitCause;
-use crate::worker_name::WorkerName;
 
 /// The next step of a query about a subject.
 #[derive(Debug)]

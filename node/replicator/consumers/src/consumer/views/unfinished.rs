@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use raftlog_consumer_model::filter;
+use raftlog_consumer_model::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
@@ -12,9 +14,7 @@ use raftlog_replicate_log::history_requests::SubjectFilteredLogRange;
 use crate::consumer::Consumer;
 use crate::consumer::parts::backlog::DeliveryBacklog;
 use crate::consumer::parts::checkpoints::ConsumerCheckpointTracker;
-use crate::filter;
 use crate::read::SubjectSelection;
-use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 
 /// The indexes up to which a consumer needs no operation of a prefix. They are the maximum if its filter does not overlap the prefix.
 #[derive(Debug, Clone, Copy)]

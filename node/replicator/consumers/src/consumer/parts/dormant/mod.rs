@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 use itertools::Itertools as _;
+use raftlog_consumer_model::stored::StoredQueueRow;
 use raftlog_model::ids::OperationIndex;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 use slab::Slab;
 
 use super::queue::{ActiveDeliveryQueueState, OpenQueue};
-use crate::stored::StoredQueueRow;
 use index::{DormantQueueIndex, DormantQueueSlot};
 use row::SharedQueueErrors;
 pub(crate) use row::{DormantQueue, DormantQueueClass, DormantQueueLane};

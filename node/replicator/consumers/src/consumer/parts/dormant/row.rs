@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use raftlog_consumer_model::stored::{QueueWaitCause, StoredQueueExtent, StoredQueueRow, StoredRetryWait};
 use raftlog_model::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue, QueueDepth, truncated};
-use crate::stored::{QueueWaitCause, StoredQueueExtent, StoredQueueRow, StoredRetryWait};
 
 /// The dormant queues of a consumer share up to this many different errors.
 const SHARED_ERRORS_MAX: usize = 1_024;

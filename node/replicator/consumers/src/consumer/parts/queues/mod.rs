@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use raftlog_consumer_model::worker_name::WorkerName;
 use raftlog_time::MonotonicTime;
 
 use super::dormant::DormantQueueTable;
 use super::queue::{ActiveDeliveryQueueState, OpenQueue};
 use crate::pool::QueueFootprint;
-use crate::worker_name::WorkerName;
 pub(crate) use lookup::QueueCohort;
 use tiers::IdleQueueKind;
 pub(crate) use tiers::{QueueAllowance, STORED_ERRORS_MAX};

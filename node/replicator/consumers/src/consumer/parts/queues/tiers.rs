@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use raftlog_consumer_model::stored::StoredQueueRow;
+
 use super::ActiveDeliveryQueueTable;
 use crate::consumer::parts::queue::{ActiveDeliveryQueueState, OpenQueue};
-use crate::stored::StoredQueueRow;
 
 /// The oldest active queues that are parked or have a long wait, up to this number, are stored with their error.
 pub(crate) const STORED_ERRORS_MAX: usize = 256;

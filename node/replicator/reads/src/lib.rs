@@ -1,0 +1,6 @@
+//! Serves the committed log to readers, watches and consumers. The [`reader`] finds and caches operations, and the index of [`subjects`]
+//! tells it where to look. Both run on tokio, and see the log of a running replicator only as a [`committed::CommittedLog`].
+
+pub mod committed;
+pub mod reader;
+pub mod subjects;

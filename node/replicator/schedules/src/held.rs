@@ -1,0 +1,59 @@
+//! Schedules that are due by the log time, but not yet once it is [corrected](raftlog_application::clock_corrections). The walk passes over
+//! them, so that they delay no others, and comes back.
+
+use std::time::Duration;
+
+use raftlog_model::clock::ClockCorrections;
+use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::schedule::{ScheduleKey, ScheduleSetting, ScheduleTime};
+use raftlog_time::UnixMicros;
+
+/// The walk comes back no sooner, because it then reads all held settings again.
+const RETURN_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HeldSchedules {
+    /// No cursor may pass this key.
+    pub(crate) first: ScheduleKey,
+    /// The log time at which the first of them is due, unless the lead shrinks.
+    release: UnixMicros,
+    /// The lead of the log time when that was computed.
+    lead: Duration,
+}
+
+impl HeldSchedules {
+    /// `None` unless the setting has to wait beyond the log time `now`.
+    pub(crate) fn of(
+        setting: &LogOperation,
+        now: UnixMicros,
+        corrections: &ClockCorrections,
+    ) -> Option<Self> {
+        if *corrections == ClockCorrections::default() {
+            return None;
+        }
+        let own_time = setting.attributes.as_ref()?.time;
+        let due = match ScheduleSetting::of(setting)?.time {
+            ScheduleTime::AfterMicros(delay) => {
+                corrections.time_at_age(own_time, Duration::from_micros(delay))
+            }
+            ScheduleTime::AtMicros(date) => corrections.time_at_date(UnixMicros(date)),
+        };
+        (due > now).then_some(Self {
+            first: ScheduleKey::of(setting)?,
+            release: due.max(now + RETURN_INTERVAL_MIN),
+            lead: corrections.lead.size,
+        })
+    }
+
+    pub(crate) fn merged(self, other: Self) -> Self {
+        Self {
+            first: self.first.min(other.first),
+            release: self.release.min(other.release),
+            lead: self.lead.max(other.lead),
+        }
+    }
+
+    pub(crate) fn may_be_due(self, now: UnixMicros, corrections: &ClockCorrections) -> bool {
+        self.release <= now + self.lead.saturating_sub(corrections.lead.size)
+    }
+}

@@ -1,0 +1,41 @@
+//! Leaves writers half of the cluster while a backlog of schedules fires.
+//!
+//! After each batch, writers get a **turn**. It ends when they have appended as much as the batch has cost, or after as long as the batch
+//! has taken. So busy writers get half of the work, and a few slow writers cannot hold the backlog to their own rate.
+
+use raftlog_model::ids::OperationIndex;
+use raftlog_time::MonotonicTime;
+
+/// A firing appends its marker and its operation.
+const OPERATIONS_PER_FIRING: u64 = 2;
+/// They share an entry and need no request, so a firing counts as this percentage of an append.
+const FIRING_COST_PERCENT: u64 = 150;
+
+#[derive(Debug)]
+pub(crate) struct WriterTurn {
+    round_began: MonotonicTime,
+    /// The log would end here without writers.
+    own_end: OperationIndex,
+    owed_operations: u64,
+    /// `None` until the batch is committed and indexed.
+    ends: Option<MonotonicTime>,
+}
+
+impl WriterTurn {
+    /// The turn after a round that began when the log ended at `last_index`.
+    pub(crate) fn after(round_began: MonotonicTime, last_index: OperationIndex, firings: u64) -> Self {
+        Self {
+            round_began,
+            own_end: last_index.saturating_add(firings * OPERATIONS_PER_FIRING),
+            owed_operations: firings * FIRING_COST_PERCENT / 100,
+            ends: None,
+        }
+    }
+
+    /// Takes the end of the log, which is indexed. Without writers, the turn is over at once.
+    pub(crate) fn is_over(&mut self, now: MonotonicTime, last_index: OperationIndex) -> bool {
+        let ends = *self.ends.get_or_insert(now + (now - self.round_began));
+        let written = last_index.since(self.own_end);
+        written == 0 || written >= self.owed_operations || now >= ends
+    }
+}
