@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -15,7 +14,9 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf16"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 const (
@@ -182,15 +183,10 @@ func readText(path string) (string, error) {
 	if len(data) > fileBytesMax {
 		return "", fmt.Errorf("%s has more than %d bytes: check the name of the file", path, fileBytesMax)
 	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(data) >= 2 && order.Uint16(data) == '\ufeff' {
-			units := make([]uint16, len(data)/2)
-			for at := range units {
-				units[at] = order.Uint16(data[2*at:])
-			}
-			data = []byte(string(utf16.Decode(units)))
-			break
-		}
+	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil {
+		return "", fmt.Errorf("%s is not text: %w", path, err)
 	}
+	// Joined files have further marks.
 	return strings.ReplaceAll(string(data), "\ufeff", ""), nil
 }

@@ -2,25 +2,17 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::UTF_8;
+
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The contents of a text file as UTF-8 without byte-order marks, of which joined files have several. Windows PowerShell saves UTF-16.
 /// Contents in any other encoding stay as they are.
 pub fn decode(contents: &[u8]) -> Cow<'_, [u8]> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok();
-        text.filter(|_| rest.is_empty()).map(Cow::Owned)
-    };
-    let text = match contents {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => str::from_utf8(contents).ok().map(Cow::Borrowed),
-    };
-    text.map_or(contents.into(), |text| {
-        text.replace(BYTE_ORDER_MARK, "").into_bytes().into()
-    })
+    match UTF_8.decode(contents) {
+        (text, _, false) => text.replace(BYTE_ORDER_MARK, "").into_bytes().into(),
+        (_, _, true) => contents.into(),
+    }
 }
 
 /// The contents of a PEM file with each marker at the start of a line, where parsers look for it. They skip a section whose marker is

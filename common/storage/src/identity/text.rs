@@ -3,10 +3,14 @@
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use raftlog_model::ids::LogIndex;
 use raftlog_model::member::RaftMember;
 
 use super::{DIRECTORY_VERSION, DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind};
+
+/// Spaces and line breaks separate the fields, so an address has `%XX` for everything but printable ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 /// The text of the file, including its CRC.
 impl fmt::Display for DataDirectoryIdentity {
@@ -21,8 +25,8 @@ impl fmt::Display for DataDirectoryIdentity {
         writeln!(text, "paired = {}", or_none(self.paired))?;
         for member in &self.bootstrap {
             let role = if member.voter { "voter" } else { "learner" };
-            let peer = PercentEscaped(&member.peer_address);
-            let client = PercentEscaped(&member.client_address);
+            let peer = utf8_percent_encode(&member.peer_address, ESCAPED);
+            let client = utf8_percent_encode(&member.client_address, ESCAPED);
             writeln!(
                 text,
                 "bootstrap = {} {} {role} {peer} {client}",
@@ -48,33 +52,8 @@ fn or_none(id: Option<impl fmt::Display>) -> String {
     id.map_or_else(|| "none".to_owned(), |id| id.to_string())
 }
 
-/// Text without spaces and line breaks: all characters except printable ASCII become `%XX`.
-struct PercentEscaped<'a>(&'a str);
-
-impl fmt::Display for PercentEscaped<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.bytes().try_for_each(|byte| match byte {
-            b'%' => f.write_str("%25"),
-            byte if byte.is_ascii_graphic() => f.write_char(char::from(byte)),
-            byte => write!(f, "%{byte:02x}"),
-        })
-    }
-}
-
 fn unescape(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        if byte == b'%' {
-            let digits = std::str::from_utf8(rest.get(..2)?).ok()?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            rest = rest.get(2..)?;
-        } else {
-            bytes.push(byte);
-        }
-    }
-    String::from_utf8(bytes).ok()
+    Some(percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -255,6 +234,13 @@ mod tests {
             ),
         ] {
             assert_eq!(parse(identity.to_string().as_bytes()), Ok(identity));
+        }
+    }
+
+    #[test]
+    fn escapes_are_read_in_either_case() {
+        for text in ["a%20%25%c3%a9%0a", "a%20%25%C3%A9%0A"] {
+            assert_eq!(unescape(text).as_deref(), Some("a %é\n"));
         }
     }
 
