@@ -1,50 +1,35 @@
-//! Reads committed operations from the replicators, and reconnects as necessary.
+//! A watch or a read in progress, which continues at another replicator after a failure.
 
 use std::{
     collections::BTreeMap,
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use raftlog_net::dns::DnsCache;
 use raftlog_proto::{
-    MESSAGE_BYTES_MAX,
     error::{expired_through_of, first_index_of},
     reason,
-    v1::{
-        GetLogStatusRequest, GetLogStatusResponse, GetResultHashesRequest, GetResultHashesResponse,
-        ListSubjectsRequest, ListSubjectsResponse, LoggedOperation, ReadRequest, ReadResponse,
-        ScheduleListing, WatchRequest, WatchResponse, operation_log_client::OperationLogClient,
-        result_log_client::ResultLogClient,
-    },
+    v1::{ReadRequest, WatchRequest},
 };
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
+use super::{
+    batch::{Batch, next_after, next_after_gaps},
+    replicators::{SharedLogReaderState, log_client, not_connected},
+    stream::{ActiveReadStream, LogResponseStream, LogStreamMessage},
+};
 use crate::{
-    channels::{ConnectionPool, EndpointConnectError},
     connection::GrpcConnection,
-    credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
     holder_search::ReplicaWithHistorySearch,
-    leader_preference::{ReadRoutingLeaderHint, SLOW_LOAD},
+    leader_preference::SLOW_LOAD,
     loads::BatchedSubjectReadOutcome,
-    options::Options,
     retry::{CallAttemptFailure, CallRetryDecision, CallRetryProperties, CallRetryState, FailedCallOutcome},
-    schedule_list::{ScheduleListQuery, SchedulePage},
-    security::{CallCredentials, CredentialProvider},
+    security::CallCredentials,
     selection::{ExpiredRange, History, ReadResultLimit, Selection},
-    subjects::{SubjectPage, SubjectQuery},
-    targets::EndpointSelector,
     traced,
 };
-
-/// While nothing arrives, a watch asks another replicator at this interval whether it has newer operations.
-const STALENESS_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-
-/// A watch moves to a replicator that is still ahead after this time: replicators receive an operation at slightly different times.
-const AHEAD_MIN: Duration = Duration::from_secs(1);
 
 /// A watch that breaks after this time, without an error of its replicator, may only have been idle for too long for a proxy.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -55,404 +40,8 @@ const IDLE_TIMEOUT_DIVISOR: u32 = 2;
 /// The highest feature level whose watches an archiver can follow through this reader.
 const ARCHIVER_FEATURE_LEVEL: u32 = 7;
 
-/// Reads committed operations. It uses any reachable replicator, and continues at the next after a failure.
-///
-/// The client address of a node can stand for its replicator.
-#[derive(Clone, Debug)]
-pub struct OperationLog {
-    shared: Arc<SharedLogReaderState>,
-    is_archiver: bool,
-    /// See [`OperationLog::waiting_for_holders`].
-    holder_wait: Duration,
-}
-
-#[derive(Debug)]
-struct SharedLogReaderState {
-    options: Options,
-    targets: Mutex<EndpointSelector>,
-    channels: Arc<ConnectionPool>,
-    load_target: Arc<ReadRoutingLeaderHint>,
-}
-
-/// Committed operations.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Batch {
-    /// The operations in order. Without a filter there are no gaps after [`Watch::expired_through`], also between batches of the same
-    /// [`Watch`].
-    ///
-    /// In a watch, each has a `resume_token` that continues exactly after it.
-    pub operations: Vec<LoggedOperation>,
-    /// Commit index of the replicator when it sent the batch.
-    pub commit_index: u64,
-    /// Token for [`OperationLog::resume`], which continues after this batch at any replicator of the cluster. `None` in a read.
-    pub resume_token: Option<String>,
-}
-
-impl OperationLog {
-    /// Creates a reader that uses these replicators. It connects with the first call, and with TLS if a replicator is
-    /// `https://HOST:PORT` or it uses [the volume of its pod](Credentials).
-    pub fn new(replicators: Vec<Endpoint>, options: Options) -> Result<Self, Error> {
-        Self::with_credentials(replicators, options, Credentials::default())
-    }
-
-    /// Creates a reader that uses these replicators and credentials. Fails if a file of the credentials cannot be read.
-    pub fn with_credentials(
-        replicators: Vec<Endpoint>,
-        options: Options,
-        credentials: Credentials,
-    ) -> Result<Self, Error> {
-        if replicators.is_empty() {
-            return Err(Error::Invalid(
-                "a reader needs at least one replicator: give its HOST:PORT".to_owned(),
-            ));
-        }
-        let security = CredentialProvider::new(credentials, &replicators)?;
-        let names = DnsCache::of_process().clone();
-        let channels = ConnectionPool::new(&replicators, security, names, Arc::new(cluster_of));
-        Ok(Self::with_channels(
-            replicators,
-            options,
-            Arc::new(channels),
-            Arc::default(),
-        ))
-    }
-
-    pub(crate) fn with_channels(
-        endpoints: Vec<Endpoint>,
-        options: Options,
-        channels: Arc<ConnectionPool>,
-        load_target: Arc<ReadRoutingLeaderHint>,
-    ) -> Self {
-        // Any replicator serves the log, so there is no leader to follow.
-        let follow_leader = false;
-        let targets = Mutex::new(EndpointSelector::new(endpoints, follow_leader));
-        Self {
-            shared: Arc::new(SharedLogReaderState {
-                options,
-                targets,
-                channels,
-                load_target,
-            }),
-            is_archiver: false,
-            holder_wait: Duration::MAX,
-        }
-    }
-
-    /// Lets the watches of this reader take the few slots that replicators reserve for archivers. They get holes in place of expired
-    /// operations.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_archiver(self) -> Self {
-        Self {
-            is_archiver: true,
-            ..self
-        }
-    }
-
-    /// Shortens the wait for replicators that do not respond, when the others have dropped the next operation. Each is still queried once.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn waiting_for_holders(self, holder_wait: Duration) -> Self {
-        Self { holder_wait, ..self }
-    }
-
-    /// Watches the committed operations, starting at `from_index` (0 means 1), and continues with operations as they are committed.
-    ///
-    /// With `until_current` the watch ends after the operations that are committed at the time of the call. This is linearizable
-    /// unless `allow_stale`, as in [`OperationLog::read`].
-    ///
-    /// A replicator whose node is down receives no new operations. If another replicator has had newer operations for some seconds, the
-    /// watch continues there.
-    ///
-    /// Replicators drop old operations. If none of them still holds the next operation, the watch ends with [`Error::NoLongerHeld`], which
-    /// contains the first index that is available. Until the timeout, it waits for replicators that do not respond.
-    pub fn watch(&self, from_index: u64, until_current: bool, allow_stale: bool) -> Watch {
-        let selection = Selection::new().from_index(from_index).allow_stale(allow_stale);
-        self.watch_selected(selection, until_current)
-    }
-
-    /// Watches the selected operations like [`OperationLog::watch`]. It fails with [`Error::NoLongerHeld`] instead of leaving out
-    /// operations that were dropped.
-    pub fn watch_selected(&self, selection: Selection, until_current: bool) -> Watch {
-        self.start(selection, LogReadMode::Watch { until_current })
-    }
-
-    /// Continues a watch after the operation or batch that had `resume_token`, for example in another process. See [`OperationLog::watch`]
-    /// for the other parameters.
-    ///
-    /// The watch ends with [`Error::OtherPast`] if the cluster holds a different history than the operations that were read before. Every
-    /// watch checks this also when it reconnects.
-    pub fn resume(&self, resume_token: String, until_current: bool, allow_stale: bool) -> Watch {
-        self.watch_selected(
-            Selection::new().resume(resume_token).allow_stale(allow_stale),
-            until_current,
-        )
-    }
-
-    /// Reads the committed operations from `from_index` (0 means 1) to `to_index` (inclusive; 0 means the last).
-    ///
-    /// The read is linearizable unless `allow_stale`: it then uses the commit index of the replicator, which may lag behind. Ends with
-    /// [`Error::NoLongerHeld`] like [`OperationLog::watch`].
-    pub fn read(&self, from_index: u64, to_index: u64, allow_stale: bool) -> Watch {
-        let selection = Selection::new().from_index(from_index).to_index(to_index);
-        self.read_selected(selection.allow_stale(allow_stale))
-    }
-
-    /// Reads the selected operations like [`OperationLog::read`]. It fails with [`Error::NoLongerHeld`] instead of returning a part of a
-    /// subject's history. [`Watch::collect`] returns all of them, with the index for a condition.
-    ///
-    /// A read with a filter that starts at the beginning, or has [`Selection::last`], leaves out expired operations: see
-    /// [`History::expired_through`]. Other reads [fail](Watch::expired) at them.
-    pub fn read_selected(&self, selection: Selection) -> Watch {
-        let mode = match selection.resume_token {
-            Some(_) => LogReadMode::Watch { until_current: true },
-            None if selection.is_load() => LogReadMode::Load,
-            None => LogReadMode::Read,
-        };
-        self.start(selection, mode)
-    }
-
-    /// Returns a page of the subjects in byte order, each with its latest operation. [`SubjectPage::next`] asks for the next page.
-    ///
-    /// It is linearizable, and fails with [`Error::NoLongerHeld`] instead of leaving out subjects whose operations were dropped.
-    pub async fn subjects(&self, query: SubjectQuery) -> Result<SubjectPage, Error> {
-        let response = self.list(&query.0).await?;
-        Ok(query.page(response))
-    }
-
-    /// Returns a page of the pending schedules. [`SchedulePage::next`] asks for the next page. It is linearizable.
-    pub async fn schedules(&self, query: ScheduleListQuery) -> Result<SchedulePage, Error> {
-        let response = self.list(&query.0).await?;
-        Ok(query.page(response))
-    }
-
-    async fn list(&self, request: &ListSubjectsRequest) -> Result<ListSubjectsResponse, Error> {
-        let mode = if request.schedules() == ScheduleListing::default() {
-            LogReadMode::Subjects
-        } else {
-            LogReadMode::Schedules
-        };
-        // The list borrows the state of a read, which has the rules for retries and for the search for a replicator that keeps enough.
-        let mut read = self.start(Selection::new(), mode);
-        loop {
-            let (target, status, failure) = match read.connection().await {
-                Ok((target, channel)) => match read
-                    .in_time(log_client(channel).list_subjects(request.clone()))
-                    .await
-                {
-                    Ok(response) => return Ok(response.into_inner()),
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        (target, status, CallAttemptFailure::Errored(Class::NotANode))
-                    }
-                    Err(status) => (target, status, CallAttemptFailure::NotConnected),
-                },
-                Err(failed) => failed,
-            };
-            read.failed(&target, &status, failure).await?;
-        }
-    }
-
-    /// Requests the status of a replicator. Errors are not retried.
-    pub async fn status_of(
-        &self,
-        replicator: &Endpoint,
-        timeout: Duration,
-    ) -> Result<GetLogStatusResponse, Error> {
-        self.shared.status_of(replicator, timeout).await
-    }
-
-    /// Asks a replicator to check every byte of its chunks, and returns its status at once. That scrub is over once
-    /// [`OperationLog::status_of`] reports as `finished` what this status has as `wanted`. Errors are not retried.
-    pub async fn request_scrub_of(
-        &self,
-        replicator: &Endpoint,
-        timeout: Duration,
-    ) -> Result<GetLogStatusResponse, Error> {
-        self.shared
-            .log_status(replicator, GetLogStatusRequest { scrub: true }, timeout)
-            .await
-    }
-
-    /// Requests the hashes of a replicator's results from `from_index` on, for a [`ResultComparison`](crate::ResultComparison). Returns
-    /// `None` if the endpoint does not serve them, as the client address of a node does not. Errors are not retried.
-    pub async fn result_hashes_of(
-        &self,
-        replicator: &Endpoint,
-        from_index: u64,
-        timeout: Duration,
-    ) -> Result<Option<GetResultHashesResponse>, Error> {
-        let request = async {
-            let channel = self.shared.channel(replicator, timeout).await?;
-            let mut client = ResultLogClient::new(channel);
-            match client
-                .get_result_hashes(GetResultHashesRequest { from_index })
-                .await
-            {
-                Ok(response) => Ok(Some(response.into_inner())),
-                Err(status) if status.code() == Code::Unimplemented => Ok(None),
-                Err(status) => Err(status),
-            }
-        };
-        self.shared.call_once(replicator, timeout, request).await
-    }
-
-    /// Reads a committed operation from a replicator. Errors are not retried.
-    pub async fn operation_of(
-        &self,
-        replicator: &Endpoint,
-        index: u64,
-        timeout: Duration,
-    ) -> Result<LoggedOperation, Error> {
-        let request = async {
-            let channel = self.shared.channel(replicator, timeout).await?;
-            let range = ReadRequest {
-                from_index: index,
-                to_index: index,
-                allow_stale: true,
-                ..Default::default()
-            };
-            let mut stream = log_client(channel).read(range).await?.into_inner();
-            let message = stream.message().await?;
-            let mut operations = message.unwrap_or_default().operations.into_iter();
-            operations
-                .find(|operation| operation.index == index)
-                .ok_or_else(|| Status::not_found(format!("it did not return operation {index}")))
-        };
-        // An expired operation is no reason to connect again.
-        let request = async {
-            match Box::pin(request).await {
-                Err(status) if expired_through_of(&status).is_some() => Ok(Err(Error::Refused {
-                    reason: raftlog_proto::reason::OUT_OF_RANGE.to_owned(),
-                    message: describe(&status),
-                })),
-                response => response.map(Ok),
-            }
-        };
-        self.shared.call_once(replicator, timeout, request).await?
-    }
-
-    fn start(&self, mut selection: Selection, mode: LogReadMode) -> Watch {
-        let shared = Arc::clone(&self.shared);
-        let endpoints = shared.targets().count();
-        let attempts = CallRetryState::new(shared.options.backoff, endpoints, CallRetryProperties::READ);
-        let source = None;
-        let failing_since = None;
-        let resume_token = selection.resume_token.take();
-        if resume_token.is_some() {
-            selection.since_micros = 0;
-        }
-        Watch {
-            shared,
-            mode,
-            is_archiver: self.is_archiver,
-            holder_wait: self.holder_wait,
-            next_index: resume_token.is_none().then_some(selection.from_index.max(1)),
-            resume_token,
-            selection,
-            searched_through: None,
-            source,
-            identity: CallCredentials::default(),
-            attempts,
-            failing_since,
-            holders: ReplicaWithHistorySearch::default(),
-            explained: None,
-            expired: None,
-            ended: false,
-        }
-    }
-}
-
-/// The cluster that a replicator belongs to.
-fn cluster_of(channel: GrpcConnection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
-    Box::pin(async {
-        let mut client = OperationLogClient::new(channel);
-        let status = client.get_log_status(GetLogStatusRequest::default()).await.ok()?;
-        Some(status.get_ref().cluster_id).filter(|&cluster| cluster != 0)
-    })
-}
-
-fn log_client(channel: GrpcConnection) -> OperationLogClient<GrpcConnection> {
-    OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-impl SharedLogReaderState {
-    async fn channel(&self, replicator: &Endpoint, timeout: Duration) -> Result<GrpcConnection, Status> {
-        let connected = self.channels.get(replicator, &self.options, timeout).await;
-        connected.map_err(|failed| not_connected(&failed))
-    }
-
-    /// Sends a request without retries. The error identifies the replicator.
-    async fn call_once<T>(
-        &self,
-        replicator: &Endpoint,
-        timeout: Duration,
-        request: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Error> {
-        let answer = match tokio::time::timeout(timeout, request).await {
-            Ok(answer) => answer.map_err(|status| describe(&status)),
-            Err(_) => Err(format!("no answer within {} ms", timeout.as_millis())),
-        };
-        answer.map_err(|message| {
-            self.channels.forget(replicator);
-            Error::Failed(format!("{replicator}: {message}"))
-        })
-    }
-
-    async fn status_of(
-        &self,
-        replicator: &Endpoint,
-        timeout: Duration,
-    ) -> Result<GetLogStatusResponse, Error> {
-        self.log_status(replicator, GetLogStatusRequest::default(), timeout)
-            .await
-    }
-
-    async fn log_status(
-        &self,
-        replicator: &Endpoint,
-        message: GetLogStatusRequest,
-        timeout: Duration,
-    ) -> Result<GetLogStatusResponse, Error> {
-        let request = async {
-            let channel = self.channel(replicator, timeout).await?;
-            Ok(log_client(channel).get_log_status(message).await?.into_inner())
-        };
-        self.call_once(replicator, timeout, request).await
-    }
-
-    /// Waits until another replicator has had operations for some time that `current` lacks.
-    async fn replicator_ahead(&self, current: &Endpoint) -> Endpoint {
-        let endpoints = self.targets().endpoints().to_vec();
-        let others = endpoints.iter().filter(|endpoint| *endpoint != current).cycle();
-        let status = |replicator| self.status_of(replicator, self.options.connect_timeout);
-        for other in others {
-            tokio::time::sleep(STALENESS_CHECK_INTERVAL).await;
-            let Ok(there) = status(other).await else { continue };
-            let lacks_operations = |here: &GetLogStatusResponse| {
-                here.cluster_id == there.cluster_id && here.commit_index < there.commit_index
-            };
-            if status(current).await.is_ok_and(|here| lacks_operations(&here)) {
-                tokio::time::sleep(AHEAD_MIN).await;
-                if status(current).await.is_ok_and(|here| lacks_operations(&here)) {
-                    return other.clone();
-                }
-            }
-        }
-        // There is no other.
-        std::future::pending().await
-    }
-
-    fn targets(&self) -> MutexGuard<'_, EndpointSelector> {
-        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn not_connected(failed: &EndpointConnectError) -> Status {
-    Status::unavailable(format!("cannot connect: {}", failed.message))
-}
-
 #[derive(Clone, Copy, Debug)]
-enum LogReadMode {
+pub(super) enum LogReadMode {
     Watch {
         until_current: bool,
     },
@@ -493,69 +82,6 @@ pub struct Watch {
     ended: bool,
 }
 
-/// An open stream.
-#[derive(Debug)]
-struct ActiveReadStream {
-    endpoint: Endpoint,
-    source: LogResponseStream,
-    since: Instant,
-    /// The request has a limit, so there may be matches that the stream does not send.
-    has_limit: bool,
-    /// These four are from the latest message. The first is the index that the replicator has found for a time, or 0.
-    since_index: u64,
-    expired_through: Option<u64>,
-    expiry_checksum: u64,
-    cutoffs: BTreeMap<String, u64>,
-}
-
-#[derive(Debug)]
-enum LogResponseStream {
-    Watch(Streaming<WatchResponse>),
-    Read(Streaming<ReadResponse>),
-    /// The whole result of a load, until it is taken.
-    Loaded(Option<ReadResponse>),
-}
-
-impl ActiveReadStream {
-    /// The next message with its `searched_through`.
-    async fn message(&mut self) -> Result<Option<LogStreamMessage>, Status> {
-        let message = match &mut self.source {
-            LogResponseStream::Watch(stream) => stream.message().await?.map(|message| {
-                self.since_index = message.since_index;
-                self.expired_through = Some(message.expired_through);
-                self.expiry_checksum = message.expiry_checksum;
-                self.cutoffs = message.cutoffs.into_iter().collect();
-                let batch = Batch {
-                    operations: message.operations,
-                    commit_index: message.commit_index,
-                    resume_token: Some(message.resume_token).filter(|token| !token.is_empty()),
-                };
-                (batch, message.searched_through)
-            }),
-            LogResponseStream::Read(stream) => stream
-                .message()
-                .await?
-                .map(|message| self.read_message_of(message)),
-            LogResponseStream::Loaded(response) => {
-                response.take().map(|message| self.read_message_of(message))
-            }
-        };
-        Ok(message)
-    }
-
-    fn read_message_of(&mut self, response: ReadResponse) -> LogStreamMessage {
-        self.since_index = response.since_index;
-        self.expired_through = Some(response.expired_through);
-        self.expiry_checksum = response.expiry_checksum;
-        let batch = Batch {
-            operations: response.operations,
-            commit_index: response.commit_index,
-            resume_token: None,
-        };
-        (batch, response.searched_through)
-    }
-}
-
 /// The treatment of batches without operations, which only report that a filter has passed over operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EmptyBatchPolicy {
@@ -563,9 +89,42 @@ enum EmptyBatchPolicy {
     Return,
 }
 
-type LogStreamMessage = (Batch, Option<u64>);
-
 impl Watch {
+    pub(super) fn new(
+        shared: Arc<SharedLogReaderState>,
+        is_archiver: bool,
+        holder_wait: Duration,
+        mut selection: Selection,
+        mode: LogReadMode,
+    ) -> Self {
+        let endpoints = shared.targets().count();
+        let attempts = CallRetryState::new(shared.options.backoff, endpoints, CallRetryProperties::READ);
+        let source = None;
+        let failing_since = None;
+        let resume_token = selection.resume_token.take();
+        if resume_token.is_some() {
+            selection.since_micros = 0;
+        }
+        Self {
+            shared,
+            mode,
+            is_archiver,
+            holder_wait,
+            next_index: resume_token.is_none().then_some(selection.from_index.max(1)),
+            resume_token,
+            selection,
+            searched_through: None,
+            source,
+            identity: CallCredentials::default(),
+            attempts,
+            failing_since,
+            holders: ReplicaWithHistorySearch::default(),
+            explained: None,
+            expired: None,
+            ended: false,
+        }
+    }
+
     /// Index of the next operation. `None` after [`OperationLog::resume`], until the first batch arrives. With [`Selection::since`], it is
     /// only a lower bound until then.
     pub fn next_index(&self) -> Option<u64> {
@@ -705,7 +264,7 @@ impl Watch {
     }
 
     /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
-    async fn message(
+    pub(super) async fn message(
         &mut self,
         source: &mut ActiveReadStream,
         wants_progress: bool,
@@ -795,7 +354,7 @@ impl Watch {
     }
 
     /// The connection for the next attempt.
-    async fn connection(
+    pub(super) async fn connection(
         &mut self,
     ) -> Result<(Endpoint, GrpcConnection), (Endpoint, Status, CallAttemptFailure)> {
         let target = self.target();
@@ -817,7 +376,10 @@ impl Watch {
         Ok((target, channel))
     }
 
-    async fn in_time<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    pub(super) async fn in_time<T>(
+        &self,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let answer = tokio::time::timeout(self.remaining(), call).await;
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
     }
@@ -990,7 +552,7 @@ impl Watch {
     }
 
     /// Waits before the next attempt, or returns the final error.
-    async fn failed(
+    pub(super) async fn failed(
         &mut self,
         target: &Endpoint,
         status: &Status,
@@ -1064,93 +626,6 @@ impl Watch {
                 "cannot read {next} from {target}: {message}"
             ))),
             CallRetryDecision::Stop(_) => fail("check --replicators, and that a replicator is ready"),
-        }
-    }
-}
-
-/// The index after a batch that starts at `expected` and has no gaps after `expired_through`. The error is the first unexpected index.
-fn next_after(expected: u64, expired_through: u64, batch: &Batch) -> Result<u64, u64> {
-    batch.operations.iter().try_fold(expected, |next, operation| {
-        // A hole has the index of its last operation, and may begin before `next`.
-        let previous = operation
-            .index
-            .saturating_sub(operation.expired_operations.max(1));
-        if operation.index >= next && (previous < next || previous <= expired_through) {
-            operation.index.checked_add(1).ok_or(operation.index)
-        } else {
-            Err(operation.index)
-        }
-    })
-}
-
-/// Like [`next_after`], for indexes that only have to ascend.
-fn next_after_gaps(lowest: u64, batch: &Batch) -> Result<u64, u64> {
-    batch.operations.iter().try_fold(lowest, |next, operation| {
-        let index = operation.index;
-        index.checked_add(1).filter(|_| index >= next).ok_or(index)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_expired_operations_may_be_missing() {
-        for (expired_through, index, expired_operations, next) in [
-            (8, 9, 0, Ok(10)),
-            (7, 9, 0, Err(9)),
-            (8, 4, 0, Err(4)),
-            (0, 9, 5, Ok(10)),
-            (0, 9, 7, Ok(10)),
-            (0, 9, 4, Err(9)),
-        ] {
-            let operation = LoggedOperation {
-                index,
-                expired_operations,
-                ..LoggedOperation::default()
-            };
-            let batch = Batch {
-                operations: vec![operation],
-                commit_index: 0,
-                resume_token: None,
-            };
-            assert_eq!(next_after(5, expired_through, &batch), next, "{batch:?}");
-        }
-    }
-
-    #[test]
-    fn gap_in_a_batch_is_detected() {
-        for (expected, indexes, next) in [
-            (1, vec![1, 2, 3], Ok(4)),
-            (4, vec![4], Ok(5)),
-            (4, vec![], Ok(4)),
-            (1, vec![2], Err(2)),
-            (1, vec![1, 3], Err(3)),
-            (3, vec![2, 3], Err(2)),
-            (1, vec![1, 1], Err(1)),
-            (u64::MAX, vec![u64::MAX], Err(u64::MAX)),
-        ] {
-            let operations = indexes
-                .iter()
-                .map(|&index| LoggedOperation {
-                    index,
-                    ..LoggedOperation::default()
-                })
-                .collect();
-            assert_eq!(
-                next_after(
-                    expected,
-                    0,
-                    &Batch {
-                        operations,
-                        commit_index: 0,
-                        resume_token: None,
-                    }
-                ),
-                next,
-                "{expected} {indexes:?}"
-            );
         }
     }
 }
