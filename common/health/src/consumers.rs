@@ -5,6 +5,8 @@ use raftlog_proto::v1::{Consumer, ConsumerLimit, ConsumerStall, ConsumerStatus, 
 
 use crate::{cluster_health::ClusterHealth, member, words};
 
+/// A lease is long once it has run for this many times its timeout.
+const LONG_LEASE_TIMEOUTS: u64 = 3;
 /// A consumer without a pull for this long has no workers. A single pull waits for up to a minute.
 const IDLE_MAX_MILLISECONDS: u64 = 120_000;
 
@@ -153,6 +155,18 @@ impl ObservedConsumer {
             "wait, or, if its service can take the load, raise {} with the flag {flag} of `raftctl consumer add {name}`",
             self.reached_limit()?
         ))
+    }
+
+    /// The queue of the longest lease and its age in milliseconds, if its handler may hang.
+    pub fn long_lease(&self) -> Option<(&Queue, u64)> {
+        let queue = self.consumer.causes.as_ref()?.longest_leased.as_ref()?;
+        let settings = self.consumer.settings.as_ref()?;
+        let usual_max = settings
+            .lease_timeout_milliseconds()
+            .saturating_mul(LONG_LEASE_TIMEOUTS)
+            .max(settings.attempt_timeout_milliseconds());
+        let age = self.milliseconds_since(queue.leased_since_micros)?;
+        (age > usual_max).then_some((queue, age))
     }
 
     /// The time until a moment, such as `5 minutes`. It is `None` for the time 0, which stands for no time.

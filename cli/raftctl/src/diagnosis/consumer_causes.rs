@@ -12,15 +12,14 @@ use crate::{
     terminal::text::{count, printable},
 };
 
-/// [`blockers`], and the longest lease if its worker has had to extend it.
+/// [`blockers`], and the longest lease if `raftctl health` finds it long.
 pub(crate) fn lines(observed: &ObservedConsumer) -> Vec<String> {
-    let settings = observed.consumer.settings.as_ref();
-    let timeout = settings.and_then(|settings| settings.lease_timeout_milliseconds);
-    let timeout = Duration::from_millis(timeout.unwrap_or_default());
-    let is_long = |queue: &&Queue| lease_age(observed, queue) > timeout;
-    let long = longest_leased(observed).filter(is_long);
     let mut lines = blockers(observed);
-    lines.extend(long.map(|queue| format!("leased at {}", lease(observed, queue))));
+    lines.extend(
+        observed
+            .long_lease()
+            .map(|(queue, _)| format!("leased at {}", lease(observed, queue))),
+    );
     let status = observed.status();
     if status.pooled_queues > 0 {
         lines.push(format!(
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_a_cause_only_once_it_has_outlasted_its_timeout() {
+    fn a_lease_is_a_cause_only_once_health_finds_it_long() {
         let leased = Queue {
             subject: "a\n".into(),
             index: 7,
@@ -186,14 +185,14 @@ mod tests {
             ..Consumer::default()
         };
         let mut observed = crate::diagnosis::consumers::observed(consumer);
-        for early in [0, 31_000_000] {
+        for early in [0, 31_000_000, 91_000_000] {
             observed.time_micros = early;
             assert_eq!(lines(&observed), [""; 0]);
         }
-        observed.time_micros = 41_000_000;
+        observed.time_micros = 101_000_000;
         assert_eq!(
             lines(&observed),
-            [r"leased at operation 7 of a\x0A by worker w for 40 seconds"]
+            [r"leased at operation 7 of a\x0A by worker w for 100 seconds"]
         );
     }
 }

@@ -8,8 +8,6 @@ use raftlog_proto::v1::{ConsumerCauses, Queue};
 use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{consumers::ObservedConsumer, words};
 
-/// A lease is long once it has run for this many times its timeout.
-const LONG_LEASE_TIMEOUTS: u64 = 3;
 /// Maximum number of entries of a filter that a sentence names.
 const ENTRIES_SHOWN_MAX: usize = 3;
 
@@ -18,11 +16,10 @@ pub(super) fn findings(observed: &ObservedConsumer) -> Vec<HealthFinding> {
         return Vec::new();
     };
     let oldest = causes.oldest_failing.as_ref();
-    let longest = causes.longest_leased.as_ref();
     let findings = [
         oldest.and_then(|queue| waits_for_worker(observed, queue)),
         oldest.and_then(|queue| failing(observed, queue)),
-        longest.and_then(|queue| long_lease(observed, queue)),
+        long_lease(observed),
         unserved(observed, causes),
     ];
     findings.into_iter().flatten().collect()
@@ -92,15 +89,9 @@ fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<Health
     })
 }
 
-fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<HealthFinding> {
+fn long_lease(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
-    let settings = observed.consumer.settings.as_ref()?;
-    let usual_max = settings
-        .lease_timeout_milliseconds()
-        .saturating_mul(LONG_LEASE_TIMEOUTS)
-        .max(settings.attempt_timeout_milliseconds());
-    let age = observed.milliseconds_since(queue.leased_since_micros)?;
-    (age > usual_max).then(|| {
+    observed.long_lease().map(|(queue, age)| {
         let worker = if queue.worker.is_empty() {
             "a worker without a name".to_owned()
         } else {
