@@ -17,7 +17,7 @@ use crate::filter;
 
 const NAME_BYTES_MAX: usize = 128;
 /// The valid values of `lease_timeout`.
-pub const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
+pub(crate) const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
 /// No queue waits longer for its next attempt.
 pub const WAIT_MAX: Duration = Duration::from_hours(24);
 const BACKOFFS: RangeInclusive<Duration> = Duration::from_millis(1)..=WAIT_MAX;

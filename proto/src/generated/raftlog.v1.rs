@@ -7069,8 +7069,8 @@ pub mod start {
 /// Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PackedFeed {
-    /// The entries with the operations, as in packed_entries of AppendEntriesRequest, but without sessions and idempotency keys. Each has an
-    /// operation at or after first_index.
+    /// The operations of each entry, after their length (u32, little-endian), as EntryOperations of the crate raftlog-model encodes them.
+    /// Each entry has an operation at or after first_index.
     #[prost(bytes = "bytes", tag = "1")]
     pub entries: ::prost::bytes::Bytes,
     /// The first operation that is fed. The replicator already has earlier operations of the first entry.

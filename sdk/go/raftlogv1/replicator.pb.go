@@ -2725,8 +2725,8 @@ func (*Start_BeginAfter) isStart_Action() {}
 // Consecutive operations. They replace operations that the replicator has at the same indexes, but never at or below its commit index.
 type PackedFeed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entries with the operations, as in packed_entries of AppendEntriesRequest, but without sessions and idempotency keys. Each has an
-	// operation at or after first_index.
+	// The operations of each entry, after their length (u32, little-endian), as EntryOperations of the crate raftlog-model encodes them.
+	// Each entry has an operation at or after first_index.
 	Entries []byte `protobuf:"bytes,1,opt,name=entries,proto3" json:"entries,omitempty"`
 	// The first operation that is fed. The replicator already has earlier operations of the first entry.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`

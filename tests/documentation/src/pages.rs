@@ -98,7 +98,7 @@ fn table(name: &str) -> Result<String, String> {
         "metrics-security" => metrics::table(&["raftlog-access", "raftlog-tls"])?,
         "metrics-raft-node" => metrics::table(&["raft-node", "raftlog-http-api"])?,
         "metrics-raft-replicator" => {
-            metrics::table(&["raft-replicator", "raftlog-executors", "raftlog-history"])?
+            metrics::table(&["raft-replicator", "raftlog-executors", "raftlog-reads"])?
         }
         "metrics-raft-operator" => metrics::table(&["raft-operator"])?,
         "metrics-archiver" => metrics::table(&["raftctl"])?,

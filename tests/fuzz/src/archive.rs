@@ -10,8 +10,8 @@ use raftlog_archive::names;
 use raftlog_archive::object::{ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange};
 use raftlog_archive::segment::{self, ArchivedOperation};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
-use raftlog_proto::v1::LoggedOperation;
 use raftlog_model::ids::OperationIndex;
+use raftlog_proto::v1::LoggedOperation;
 
 /// The cluster of names and objects.
 pub const CLUSTER: u64 = 9;

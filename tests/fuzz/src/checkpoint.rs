@@ -3,10 +3,10 @@
 //! The input changes the log's own checkpoint by an exclusive or, and may make it longer. The file then gets a valid CRC.
 
 use raftlog_history::OperationRecord;
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DataFileName, DiskBackend, Wal, WalAppend, WalOptions};
-use raftlog_model::ids::{OperationIndex, Term};
 
 use crate::changed;
 use crate::wal::OWNER;

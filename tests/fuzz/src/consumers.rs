@@ -9,16 +9,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftlog_consumer_model::calls::{Request, Response};
+use raftlog_consumer_model::stored;
+use raftlog_consumers::{
+    ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
+    ConsumerReadRequest, ConsumerReadResult,
+};
+use raftlog_model::attributes::check_subject;
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::OperationIndex;
+use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_proto::v1;
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
 use raftlog_time::{MonotonicTime, UnixMicros};
-use raftlog_model::attributes::check_subject;
-use raftlog_model::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
-use raftlog_model::feature::FeatureLevel;
-use raftlog_model::ids::OperationIndex;
-use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
-use raftlog_consumer_model::calls::{Request, Response};
-use raftlog_consumer_model::stored;
 
 use crate::{FuzzInputChunk, chunks};
 

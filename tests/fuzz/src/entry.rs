@@ -8,10 +8,10 @@ use bytes::Bytes;
 use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_history::OperationRecord;
+use raftlog_model::ids::LogIndex;
 use raftlog_raft::durability::HardState;
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
-use raftlog_model::ids::LogIndex;
 
 /// The log index of replicated states.
 pub const REPLICATED_STATE_INDEX: u64 = 6;

@@ -4,9 +4,9 @@
 use std::ops::Range;
 
 use raftlog_chunk::ChunkBuilder;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_replicate_log::expiry::ExpiryCutoffs;
 use raftlog_replicate_log::{LogOperation, OperationPosition, erasure::TOMBSTONE_DATA};
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 
 /// The layout of a chunk with one block.
 const PAGE_CRC: usize = 94;

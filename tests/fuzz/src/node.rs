@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::RaftReplica;
+use raftlog_application::entry::LogEntry;
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
@@ -18,6 +19,10 @@ use raftlog_core::{
     ProposalBatch, ReplicatorStreamEvent, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineQuery,
     SubjectLookupId, SubjectLookupResponse, ToReplicator,
 };
+use raftlog_model::feature::FeatureLevelRange;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
+use raftlog_model::submission::running_hash;
 use raftlog_proto::v1;
 use raftlog_raft::RaftRole;
 use raftlog_replicator::core::LogOperation;
@@ -27,11 +32,6 @@ use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
-use raftlog_application::entry::LogEntry;
-use raftlog_model::submission::running_hash;
-use raftlog_model::feature::FeatureLevelRange;
-use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_model::member::RaftMember;
 
 use crate::{FuzzInputChunk, chunks};
 

@@ -9,6 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorPlacement, ExecutorRequest};
 use raftlog_history::{OperationRecord, ReplicatorLogConfig};
+use raftlog_model::attributes::OperationAttributes;
+use raftlog_model::ids::{OperationIndex, Term};
+use raftlog_model::submission::running_hash;
 use raftlog_replicate_log::RetentionCap;
 use raftlog_replicator::core::{
     LogOperation, OperationFetchId, ReadIndexId, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
@@ -20,9 +23,6 @@ use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId, Wal, WalAppend, WalOptions};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
-use raftlog_model::attributes::OperationAttributes;
-use raftlog_model::submission::running_hash;
-use raftlog_model::ids::{OperationIndex, Term};
 
 use crate::{FuzzInputChunk, changed, chunks};
 

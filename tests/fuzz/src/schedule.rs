@@ -2,14 +2,14 @@
 //! data, and then the name and the value of each header.
 
 use bytes::Bytes;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
+use raftlog_model::ids::{OperationIndex, Term};
 use raftlog_proto::v1;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::schedule::{
     ScheduleCursor, ScheduleKey, ScheduleRecord, firing_of, stored_operation,
 };
 use raftlog_time::UnixMicros;
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
-use raftlog_model::ids::{OperationIndex, Term};
 
 /// The name and the input of each seed.
 pub(crate) const SEEDS: [(&str, &str); 3] = [

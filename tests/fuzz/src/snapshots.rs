@@ -9,13 +9,13 @@
 //! flag 2 replaces the claimed size with the real size.
 
 use bytes::{Buf, Bytes};
+use raftlog_model::ids::{LogIndex, Term};
 use raftlog_storage::fuzzing::{incoming_name, snapshot_file, snapshot_name};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
     SnapshotChecksum, SnapshotLengthMode, SnapshotStore, SnapshotStoreEvent, StoredSnapshotManifest,
 };
 use raftlog_storage::{DataFileName, DiskBackend};
-use raftlog_model::ids::{LogIndex, Term};
 
 use crate::chunks;
 

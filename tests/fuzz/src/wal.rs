@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_history::OperationRecord;
+use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::fuzzing::{segment, segment_name};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend, Wal, WalAppend, WalEvent, WalOptions, WalRecord, WalReplayItem};
-use raftlog_model::ids::{LogIndex, OperationIndex, Term};
 
 use crate::chunks;
 

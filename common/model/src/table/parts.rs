@@ -81,7 +81,7 @@ impl ReplicatedKvTable {
         })
     }
 
-    /// Appends the next part as a snapshot has it. Each change is `length u32`, which may have the bit [`CONTINUED`], and the
+    /// Appends the next part as a snapshot has it. Each change is `length u32`, which may have the bit `CONTINUED`, and the
     /// [`ReplicatedKvTableDelta`] that consists of it.
     pub fn encode_part(&self, cursor: &mut KvTableCursor, bytes: usize, out: &mut Vec<u8>) {
         let mut changes = self.next_part(cursor, bytes).0.into_iter().peekable();
@@ -96,7 +96,7 @@ impl ReplicatedKvTable {
         }
     }
 
-    /// Decodes the next change of a snapshot. `is_within_group` says whether the previous change was [`CONTINUED`], and is updated.
+    /// Decodes the next change of a snapshot. `is_within_group` says whether the previous change was `CONTINUED`, and is updated.
     pub fn decode_next(
         &mut self,
         from: &mut Bytes,

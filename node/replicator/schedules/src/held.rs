@@ -1,4 +1,4 @@
-//! Schedules that are due by the log time, but not yet once it is [corrected](raftlog_application::clock_corrections). The walk passes over
+//! Schedules that are due by the log time, but not yet once it is [corrected](raftlog_model::clock). The walk passes over
 //! them, so that they delay no others, and comes back.
 
 use std::time::Duration;

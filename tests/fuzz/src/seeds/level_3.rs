@@ -1,23 +1,25 @@
 //! The seeds with submissions and attributes.
 
 use prost::Message as _;
+use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_archive::object::{ArchiveObjectFormat, ArchivePosition};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_archive::{names, segment};
 use raftlog_history::OperationRecord;
+use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_model::feature::FeatureLevel;
+use raftlog_model::ids::{LogIndex, Term};
+use raftlog_model::submission::{
+    ClientSessionSequence, IdempotencyDigest, IdempotencyKeyFingerprint, Submission, SubmissionOperations,
+};
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::membership::MembershipConfig;
+use raftlog_reads::subjects::fuzzing::subject_file_seed;
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_time::UnixMicros;
-use raftlog_model::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
-use raftlog_model::submission::{ClientSessionSequence, Submission, SubmissionOperations, IdempotencyDigest, IdempotencyKeyFingerprint};
-use raftlog_application::entry::{LogEntry, Payload};
-use raftlog_model::feature::FeatureLevel;
-use raftlog_model::ids::{LogIndex, Term};
-use raftlog_reads::subjects::fuzzing::subject_file_seed;
 
 use super::{
     capped_follower, encode_replicate_request, encoded, feed, member, node_hello, start, submit, wal_batch,

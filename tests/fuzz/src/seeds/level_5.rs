@@ -2,11 +2,11 @@
 
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::segment;
+use raftlog_consumer_model::calls::Request;
+use raftlog_model::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_replicate_log::erasure::make_tombstone;
-use raftlog_model::table::ReplicatedKvTableDelta;
-use raftlog_consumer_model::calls::Request;
 
 use super::level_3::archived;
 use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};

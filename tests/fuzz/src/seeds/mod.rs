@@ -11,16 +11,16 @@ use prost::Message as _;
 use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_history::OperationRecord;
+use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_model::member::RaftMember;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::durability::HardState;
+use raftlog_raft::membership::{MembershipConfig, OldVoter};
 use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
-use raftlog_model::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::{MembershipConfig, OldVoter};
-use raftlog_model::member::RaftMember;
 
 use crate::{FuzzInputChunk, input, node, replicator, schedule, wal};
 

@@ -1108,8 +1108,8 @@ class PackedFeed(_message.Message):
     TRACES_FIELD_NUMBER: _builtins.int
     RESTORED_THROUGH_FIELD_NUMBER: _builtins.int
     entries: _builtins.bytes
-    """The entries with the operations, as in packed_entries of AppendEntriesRequest, but without sessions and idempotency keys. Each has an
-    operation at or after first_index.
+    """The operations of each entry, after their length (u32, little-endian), as EntryOperations of the crate raftlog-model encodes them.
+    Each entry has an operation at or after first_index.
     """
     first_index: _builtins.int
     """The first operation that is fed. The replicator already has earlier operations of the first entry."""

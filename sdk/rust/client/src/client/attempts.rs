@@ -197,7 +197,7 @@ impl Client {
     }
 
     /// Processes a response from `leader` that arrived through `target`. Uses the leader's address from now on if it is reachable
-    /// within [`Options::follow_timeout`] and leads the same cluster. Checks this in the background.
+    /// within [`Options::follow_timeout`](crate::Options::follow_timeout) and leads the same cluster. Checks this in the background.
     pub(crate) fn consider_leader(&self, target: &Endpoint, leader: &str) {
         let now = Instant::now();
         if self.options().follow_leader {

@@ -5,14 +5,14 @@ use raftlog_proto::v1::LoggedOperation;
 /// Committed operations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
-    /// The operations in order. Without a filter there are no gaps after [`Watch::expired_through`], also between batches of the same
-    /// [`Watch`].
+    /// The operations in order. Without a filter there are no gaps after [`Watch::expired_through`](crate::Watch::expired_through), also between batches of the same
+    /// [`Watch`](crate::Watch).
     ///
     /// In a watch, each has a `resume_token` that continues exactly after it.
     pub operations: Vec<LoggedOperation>,
     /// Commit index of the replicator when it sent the batch.
     pub commit_index: u64,
-    /// Token for [`OperationLog::resume`], which continues after this batch at any replicator of the cluster. `None` in a read.
+    /// Token for [`OperationLog::resume`](crate::OperationLog::resume), which continues after this batch at any replicator of the cluster. `None` in a read.
     pub resume_token: Option<String>,
 }
 

@@ -165,7 +165,7 @@ impl OperationLog {
     /// subject's history. [`Watch::collect`] returns all of them, with the index for a condition.
     ///
     /// A read with a filter that starts at the beginning, or has [`Selection::last`], leaves out expired operations: see
-    /// [`History::expired_through`]. Other reads [fail](Watch::expired) at them.
+    /// [`History::expired_through`](crate::History::expired_through). Other reads [fail](Watch::expired) at them.
     pub fn read_selected(&self, selection: Selection) -> Watch {
         let mode = match selection.resume_token {
             Some(_) => LogReadMode::Watch { until_current: true },

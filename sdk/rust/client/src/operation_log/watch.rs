@@ -48,9 +48,9 @@ pub(super) enum LogReadMode {
     Read,
     /// A read that can use `ReadMany`. It becomes `Read` with its first attempt on a connection.
     Load,
-    /// Only the attempts of [`OperationLog::subjects`].
+    /// Only the attempts of [`OperationLog::subjects`](crate::OperationLog::subjects).
     Subjects,
-    /// Only the attempts of [`OperationLog::schedules`].
+    /// Only the attempts of [`OperationLog::schedules`](crate::OperationLog::schedules).
     Schedules,
 }
 
@@ -63,7 +63,7 @@ pub struct Watch {
     selection: Selection,
     searched_through: Option<u64>,
     is_archiver: bool,
-    /// See [`OperationLog::waiting_for_holders`].
+    /// See [`OperationLog::waiting_for_holders`](crate::OperationLog::waiting_for_holders).
     holder_wait: Duration,
     /// `None` after a resume, until the first operation arrives.
     next_index: Option<u64>,
@@ -125,13 +125,13 @@ impl Watch {
         }
     }
 
-    /// Index of the next operation. `None` after [`OperationLog::resume`], until the first batch arrives. With [`Selection::since`], it is
+    /// Index of the next operation. `None` after [`OperationLog::resume`](crate::OperationLog::resume), until the first batch arrives. With [`Selection::since`], it is
     /// only a lower bound until then.
     pub fn next_index(&self) -> Option<u64> {
         self.next_index
     }
 
-    /// The token for [`OperationLog::resume`] that continues where this watch is; `None` until a replicator has sent one.
+    /// The token for [`OperationLog::resume`](crate::OperationLog::resume) that continues where this watch is; `None` until a replicator has sent one.
     pub fn resume_token(&self) -> Option<&str> {
         self.resume_token.as_deref()
     }
@@ -188,7 +188,7 @@ impl Watch {
     /// Waits for the next batch, which is never empty. Returns `None` at the end of a read, or of a watch with `until_current`.
     ///
     /// After a connection failure it continues at the next operation, if necessary at another replicator. It fails if there is no
-    /// progress until the timeout in [`Options`]. Time in which nothing is committed does not count.
+    /// progress until the timeout in [`Options`](crate::Options). Time in which nothing is committed does not count.
     pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
         self.receive(EmptyBatchPolicy::Skip).await
     }

@@ -1,6 +1,6 @@
 //! Measures the speed of the log on the disk of a directory, compared with the disk itself.
 //!
-//! `cargo run --release -p raftlog-storage --example measure -- DIRECTORY [MEBIBYTES]` creates a new directory in DIRECTORY, and
+//! `cargo run --release -p raftlog-application --example measure -- DIRECTORY [MEBIBYTES]` creates a new directory in DIRECTORY, and
 //! removes it at the end. It prints the p50, p99 and maximum latency of an `fdatasync` of a single sector in an
 //! existing part of a file, and of an append of 256 bytes until it is persisted. Then it prints how long it takes to
 //! open a log of the given size (default 1024 MiB).
