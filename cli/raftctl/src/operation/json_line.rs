@@ -59,6 +59,8 @@ pub(crate) struct ParsedOperationJsonLine {
     pub(crate) ignored_fields: Vec<String>,
     /// The prefixes of the pending schedules that the export lacks.
     pub(crate) omits_schedules: Vec<String>,
+    /// It is a page of a read.
+    pub(crate) is_page: bool,
     /// The index with which the next page begins, if this is a page and not the last.
     pub(crate) next_index: Option<u64>,
 }
@@ -90,8 +92,10 @@ pub(crate) fn json_of(line: &[u8]) -> Option<&[u8]> {
 
 impl ParsedOperationJsonLine {
     pub(crate) fn for_import(fields: JsonFields<'_>) -> Result<Self> {
+        let is_page = fields.has("operations") && fields.mentions("next");
         let mut content = Self {
-            next_index: fields.number("next").filter(|_| fields.has("operations")),
+            is_page,
+            next_index: fields.number("next").filter(|_| is_page),
             ..Self::default()
         };
         content.add(fields, OperationJsonParseMode::Import, 0)?;

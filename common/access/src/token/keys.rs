@@ -109,7 +109,7 @@ impl IssuerKeySource {
         verified.map_err(|failure| match (failure, known.fetch) {
             (TokenVerifyError::Invalid(why), _) => TokenRejection::Permanent(why),
             (TokenVerifyError::UnknownKey, _) if known.is_as_of(arrived) => {
-                rejected("its signing key is not among those of this Kubernetes cluster")
+                rejected("its signing key is not among those of this Kubernetes cluster, or is RSA with less than 2,048 bits")
             }
             (TokenVerifyError::OtherIssuer, fetch) if known.is_as_of(arrived) || matches!(fetch, JwksFetchState::Impossible) => {
                 rejected("another Kubernetes cluster has issued it")

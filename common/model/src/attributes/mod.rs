@@ -171,8 +171,10 @@ pub fn before_wildcard(subject: &str) -> Option<&str> {
     for part in subject.split(SEPARATORS) {
         if part.ends_with('*') || matches!(part, ">" | "#" | "+" | "%") {
             let before = subject.get(..start + part.find('*').unwrap_or(0))?;
-            // After a separator, a dot belongs to the wildcard of a regular expression.
-            let without_dot = before.strip_suffix('.').filter(|rest| rest.ends_with(SEPARATORS));
+            // At the beginning or after a separator, a dot belongs to the wildcard of a regular expression.
+            let without_dot = before
+                .strip_suffix('.')
+                .filter(|rest| rest.is_empty() || rest.ends_with(SEPARATORS));
             return Some(without_dot.unwrap_or(before));
         }
         start += part.len() + 1;

@@ -27,8 +27,8 @@ fn pattern_stands_for_the_prefix_before_its_wildcard_unless_that_is_selected() {
         ["", "a/", "b.", "c/", "d.", "é/7", "f/", "g/"]
     );
     assert_eq!(
-        meant(&["a/%", "b/+", "c/.*", "d/.+"], &[]),
-        ["a/", "b/", "c/", "d/"]
+        meant(&[".*", "a/%", "b/+", "c/.*", "d/.+"], &[]),
+        ["", "a/", "b/", "c/", "d/"]
     );
     assert_eq!(
         meant(&["a/7", "a->b", "b/5%", "c#", "c++", "d/7/", "d/*"], &["d/"]),

@@ -92,9 +92,16 @@ impl ImportFingerprint {
 fn hash_content(bytes: &[u8], seed: u64) -> u64 {
     let may_be_json = matches!(bytes, [b'{', .., b'}'] | [b'[', .., b']']);
     match may_be_json.then(|| serde_json::from_slice::<Value>(bytes)) {
-        Some(Ok(value)) => hash_json(&value, seed),
+        Some(Ok(value)) => hash_json(&value, seed ^ hash_long_numbers(bytes)),
         Some(Err(_)) | None => xxh3_64_with_seed(bytes, seed),
     }
+}
+
+/// Different numbers may have the same float, so long ones also count by their digits.
+fn hash_long_numbers(json: &[u8]) -> u64 {
+    let numbers = json.split(|byte| !byte.is_ascii_digit() && *byte != b'.');
+    let long = numbers.filter(|number| number.len() > f64::DIGITS as usize);
+    long.map(xxh3_64).fold(0, u64::wrapping_add)
 }
 
 fn hash_json(value: &Value, seed: u64) -> u64 {
@@ -144,6 +151,8 @@ mod tests {
             ("[[1],2]", "[[1,2]]"),
             ("[1]", r#"["1"]"#),
             ("[9007199254740993]", "[9007199254740992]"),
+            ("[20000000000000000001]", "[20000000000000000002]"),
+            ("[0.10000000000000000001]", "[0.10000000000000000002]"),
             ("a b", "ab"),
             ("{a b}", "{ab}"),
         ] {

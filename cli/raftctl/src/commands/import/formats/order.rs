@@ -138,7 +138,7 @@ impl ImportStreamOrderChecker {
                 number >= last || self.allows_reordering,
                 ImportRefusal(format!(
                     "`{field}` {number} follows {last}, so the events of different subjects would change their order: sort the input by \
-                     that field, or give --allow-reordering"
+                     that field, import the streams of JetStream one by one, or give --allow-reordering"
                 ))
             );
         }

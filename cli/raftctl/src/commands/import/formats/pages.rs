@@ -23,10 +23,12 @@ impl HttpPageChecker {
 
     /// Takes the next record, which need not be a page.
     pub(super) fn add(&mut self, record: &ParsedOperationJsonLine) -> Result<()> {
-        let Some(first) = record.operations.first().and_then(|first| first.index) else {
+        let first = record.operations.first().and_then(|first| first.index);
+        if first.is_none() && !record.is_page {
             return Ok(());
-        };
-        if let Some(awaited) = std::mem::replace(&mut self.awaited, record.next_index) {
+        }
+        let awaited = std::mem::replace(&mut self.awaited, record.next_index);
+        if let Some((first, awaited)) = first.zip(awaited) {
             ensure!(
                 first <= awaited || self.allows_gaps,
                 ImportRefusal(format!(

@@ -406,6 +406,8 @@ fn pages_of_the_http_api_have_to_follow_each_other_up_to_the_last() {
     ] {
         assert_eq!(taken(&whole, &ImportArgs::default()), Ok(vec![1, 2, 3]));
     }
+    let rest_has_expired = [first.clone(), json!({"operations": [], "next": null})];
+    assert_eq!(taken(&rest_has_expired, &ImportArgs::default()), Ok(vec![1]));
     for part in [[first.clone(), last], [first, second]] {
         assert_refused(&part, "--allow-gaps");
         assert_eq!(taken(&part, &allowing_gaps()), Ok(vec![1, 2]));
