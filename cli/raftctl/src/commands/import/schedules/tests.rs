@@ -12,7 +12,8 @@ const FIRED: &str = r#"{"fired":1}"#;
 /// The schedules of an input whose operations have these subjects, times and data.
 fn list(operations: &[(&str, u64, &str)]) -> ImportScheduleList {
     let line = |&(subject, time, data): &(&str, u64, &str)| {
-        json!({"subject": subject, "time": attributes::time(time), "data": data}).to_string()
+        json!({"subject": subject, "time": attributes::time(time), "data": data, "erased": data == "erased"})
+            .to_string()
     };
     let input: String = operations.iter().map(line).collect();
     let mut list = survey::read(input.as_bytes(), &ImportArgs::default())
