@@ -8,7 +8,9 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use super::{
     ImportInputNotes, ImportSourceEvent,
     event::header_name,
-    order::{ImportStorePosition, ImportStreamPosition, JetStreamDelivery, NatsDumpPosition, STREAMS_MAX},
+    order::{
+        ImportStorePosition, ImportStreamPosition, JetStreamDelivery, NatsDumpPosition, check_stream_count,
+    },
 };
 use crate::{operation::json_fields::JsonFields, terminal::text};
 
@@ -40,11 +42,7 @@ impl NatsDumpEndChecker {
         } else {
             self.pending.insert(delivery.stream.clone(), delivery.pending);
         }
-        ensure!(
-            self.pending.len() <= STREAMS_MAX,
-            "an input has at most {STREAMS_MAX} streams, so split it here"
-        );
-        Ok(())
+        check_stream_count(self.pending.len())
     }
 
     pub(super) fn finish(&self) -> Result<()> {

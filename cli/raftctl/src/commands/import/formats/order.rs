@@ -9,11 +9,19 @@ use super::{super::ImportArgs, ImportRefusal, ImportSourceEvent};
 use crate::{operation::json_fields::JsonFields, terminal::text};
 
 /// This many streams take about 530 MiB.
-pub(super) const STREAMS_MAX: usize = 14_000_000;
+const STREAMS_MAX: usize = 14_000_000;
 /// The names of more files than this are not in the order of their numbers.
 const ONE_DIGIT_FILES_MAX: u64 = 9;
 const DUMP_ADVICE: &str =
     "concatenate the files in the order of their numbers, oldest first, as `ls | sort -n | xargs cat` does";
+
+pub(super) fn check_stream_count(count: usize) -> Result<()> {
+    ensure!(
+        count <= STREAMS_MAX,
+        "an input has at most {STREAMS_MAX} streams, so split it here"
+    );
+    Ok(())
+}
 
 /// What is known about the events of a stream that come before the first one in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,11 +150,7 @@ impl ImportStreamOrderChecker {
                 ))
             );
         }
-        ensure!(
-            self.last_events.len() + self.last_deliveries.len() <= STREAMS_MAX,
-            "an input has at most {STREAMS_MAX} streams, so split it here"
-        );
-        Ok(())
+        check_stream_count(self.last_events.len() + self.last_deliveries.len())
     }
 
     fn check_position(

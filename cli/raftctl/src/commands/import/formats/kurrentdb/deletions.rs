@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::super::{
     ImportSourceEvent,
-    order::{EarlierStreamEvents, STREAMS_MAX},
+    order::{EarlierStreamEvents, check_stream_count},
 };
 use crate::{operation::json_fields::JsonFields, settings::flags};
 
@@ -98,11 +98,7 @@ impl DeletedEventCollector {
                 }
             }
         }
-        ensure!(
-            self.limits.len().max(self.last_numbers.len()) <= STREAMS_MAX,
-            "an input has at most {STREAMS_MAX} streams, so split it here"
-        );
-        Ok(())
+        check_stream_count(self.limits.len().max(self.last_numbers.len()))
     }
 
     pub(crate) fn finish(self, now_micros: u64) -> DeletedEvents {

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     super::{
         ImportRefusal,
-        order::{EarlierStreamEvents, STREAMS_MAX},
+        order::{EarlierStreamEvents, check_stream_count},
     },
     is_bare_link,
 };
@@ -58,10 +58,7 @@ impl KurrentFeedChecker {
                 "this page has only {EMBED_ADVICE}; if you have, they were all deleted, which --allow-gaps accepts"
             ))
         );
-        ensure!(
-            self.feeds.len() < STREAMS_MAX,
-            "an input has at most {STREAMS_MAX} streams, so split it here"
-        );
+        check_stream_count(self.feeds.len() + 1)?;
         let name = page
             .text("streamId")
             .filter(|name| name != "$all")
