@@ -140,7 +140,8 @@ impl<'a> ImportPass<'a> {
         if !self.is_first_pass() {
             return Ok(true);
         }
-        let (arguments, search) = (self.arguments, &self.search);
+        let arguments = self.arguments;
+        let search = &self.search;
         let next = self.input.window().iter().take(count);
         for (position, missing) in next.filter(|operation| operation.found.is_none()).enumerate() {
             let ImportOperation { line, subject, .. } = missing;

@@ -342,7 +342,8 @@ impl<'a> WatchPrinter<'a> {
                 .or(Some(&operation.resume_token))
                 .filter(|token| !token.is_empty());
             let omitted = std::mem::take(&mut self.omitted_schedules);
-            let (output, records) = (&mut self.output, &mut self.records);
+            let output = &mut self.output;
+            let records = &mut self.records;
             if omitted.is_empty() {
                 logged_operation::print_with(columns, operation, token.cloned(), output, records)?;
             } else {

@@ -122,7 +122,8 @@ impl<'a> ImportScheduleCopier<'a> {
             if step == ImportScheduleStep::Set {
                 schedule.check_limits()?;
                 history.check_age(schedule, latest_micros)?;
-                let (subject, time) = (&schedule.subject, schedule.time_micros);
+                let subject = &schedule.subject;
+                let time = schedule.time_micros;
                 if !self.arguments.allow_repeats
                     && self
                         .horizon
