@@ -90,6 +90,12 @@ fn delivery_keeps_its_rules_under_faults() {
     }
 }
 
+/// A round stores a wider filter, and only then the redelivery of a subject that it has added.
+#[test]
+fn a_round_may_end_between_a_wider_filter_and_a_redelivery() {
+    run_pooled_consumers(239_697_340, false).unwrap_or_else(|violation| panic!("{violation}"));
+}
+
 /// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
 #[test]
 fn core_of_consumers_keeps_its_rules_under_faults() {

@@ -19,10 +19,15 @@ pub(super) struct CheckpointRoundModel {
 
 impl CheckpointRoundModel {
     /// Checks that a leader which began from this table would deliver all that is pending both before and after the round. A subject that
-    /// the round gives up is owed for as long as the stored filter has it.
+    /// the round gives up is owed for as long as the stored filter has it. One that it adds is owed from the position before the round,
+    /// like any other: a redelivery of older operations is not answered until the round ends.
     pub(super) fn check_part(&self, stored: &StoredConsumer, log: &SubjectIndexModel) -> InvariantResult {
+        let before = StoredConsumer {
+            settings: stored.settings.clone(),
+            ..self.before.clone()
+        };
         let [before, target, own] =
-            [&self.before, &self.target, stored].map(|it| ConsumerProgressModel::of(it, log));
+            [&before, &self.target, stored].map(|it| ConsumerProgressModel::of(it, log));
         log.all()
             .filter(|(subject, _)| own.matches(subject))
             .try_for_each(|(subject, _)| {
